@@ -24,11 +24,11 @@ from peers.ours import program
 from testbed.cluster import Cluster, make_cluster
 from testbed.ports import free_port
 
-from quaestor_actors.adapters.records.tally import Tally
+from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded, OrderChange, StandingOrder
+from quaestor_actors.core.balancing.ranking import Candidate, IncrementalOrder, LeastLoaded, OrderChange
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.metrics.tallies import DISCOVER
+from quaestor_actors.core.metrics.counter_files import DISCOVER_BUCKETS
 
 PROGRAMS = 600
 BYSTANDERS = 1000
@@ -62,19 +62,19 @@ def _ranking(count: int) -> Iterator[Figure]:
     ]
     ranking = LeastLoaded()
     yield _cpu_us(lambda: ranking.rank(candidates, now=0.0), 50), f"us  sort {count:,} locations"
-    order = StandingOrder(ranking)
+    order = IncrementalOrder(ranking)
     order.update((OrderChange(each.location, each) for each in candidates), now=0.0)
 
     def hand_out() -> None:
-        (best,) = order.best(1, now=0.0)
+        (best,) = order.list_best(1, now=0.0)
         order.update([OrderChange(best.location, best.handed_out_to(best.handed_out + 1, now=0.0))], now=0.0)
 
     yield _cpu_us(hand_out, 2000), f"us  hand out the best of {count:,} locations that are kept sorted"
 
 
 def _counting(directory: Path) -> Figure:
-    tally = Tally(directory / "answers.tally")
-    return _cpu_us(lambda: tally.observe(DISCOVER, 0.001), 20_000), "us  count one answer of the balancer"
+    tally = CounterFile(directory / "answers.tally")
+    return _cpu_us(lambda: tally.observe(DISCOVER_BUCKETS, 0.001), 20_000), "us  count one answer of the balancer"
 
 
 def _command_cpu_s(*arguments: object) -> float:
@@ -96,7 +96,7 @@ def _importing(directory: Path) -> Iterator[Figure]:
 
 
 def _scraping(cluster: Cluster, port: int) -> Iterator[Figure]:
-    actors = [each["pid"] for each in cluster.status()["actors"] if each["pid"]]
+    actors = [each["pid"] for each in cluster.fetch_status()["actors"] if each["pid"]]
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
     def scrape() -> None:
@@ -117,7 +117,7 @@ def _scraping(cluster: Cluster, port: int) -> Iterator[Figure]:
 def _memory(cluster: Cluster) -> Iterator[Figure]:
     # The launcher forks the process `commands` for the first command that it runs.
     cluster.run_process("status")
-    for process in psutil.Process(cluster.status()["launcher_pid"]).children(recursive=True):
+    for process in psutil.Process(cluster.fetch_status()["launcher_pid"]).children(recursive=True):
         title = " ".join(process.cmdline()).strip()
         if title.startswith("quaestor: "):
             yield process.memory_full_info().uss / _MB, f"MB  private memory of {title.rpartition(': ')[2]}"

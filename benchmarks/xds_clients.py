@@ -80,11 +80,11 @@ _NS_PER_MS = 1_000_000
 _MS_PER_S, _BYTES_PER_MB, _BYTES_PER_KB = 1_000, 1_000_000, 1_000
 _MODULES = """
 import sys
-from quaestor_actors.adapters.balancing.balancer import Balancer
+from quaestor_actors.adapters.balancing.balancer import BalancerServer
 from quaestor_actors.core import spec
 
 keys = {"xds": spec.XdsSpec(port=0)} if sys.argv[1:] else {}
-balancer = Balancer(spec.BalancerSpec(host_name="127.0.0.1", port=0, **keys), on_notice=print, on_crash=print)
+balancer = BalancerServer(spec.BalancerSpec(host_name="127.0.0.1", port=0, **keys), on_notice=print, on_crash=print)
 balancer.start()
 balancer.stop()
 print(*sys.modules)

@@ -20,11 +20,11 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 LARGEST_MESSAGE = 4_000_000
-"""In bytes, after pickling."""
+"""The maximum size of a message in bytes, after pickling."""
 
 Decorated = TypeVar("Decorated", bound="type[Actor]")
 
-_REQUIRED = "_quaestor_requires"
+_CAPABILITIES_ATTRIBUTE = "_quaestor_requires"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +47,7 @@ class Undelivered:
     """The name of the receiver."""
     message: Any
     reason: str
-    """Why it did not arrive, for people."""
+    """The reason why the message did not arrive, for people."""
 
 
 class Surroundings(Protocol):
@@ -72,7 +72,7 @@ class Surroundings(Protocol):
         """Stop watching a descriptor."""
 
     def finish(self) -> None:
-        """End the actor in order."""
+        """Stop the actor cleanly."""
 
 
 class Actor:
@@ -167,7 +167,7 @@ def requires(*capabilities: str) -> Callable[[Decorated], Decorated]:
     """
 
     def mark(decorated: Decorated) -> Decorated:
-        setattr(decorated, _REQUIRED, tuple(dict.fromkeys((*capabilities, *required_by(decorated)))))
+        setattr(decorated, _CAPABILITIES_ATTRIBUTE, tuple(dict.fromkeys((*capabilities, *required_by(decorated)))))
         return decorated
 
     return mark
@@ -175,12 +175,12 @@ def requires(*capabilities: str) -> Callable[[Decorated], Decorated]:
 
 def required_by(actor_class: type[Actor]) -> tuple[str, ...]:
     """Return the capabilities that `requires` has set for a class or for its base class."""
-    found: tuple[str, ...] = getattr(actor_class, _REQUIRED, ())
+    found: tuple[str, ...] = getattr(actor_class, _CAPABILITIES_ATTRIBUTE, ())
     return found
 
 
 def made(actor_class: type[Actor], settings: dict[str, Any], surroundings: Surroundings) -> Actor:
-    """Return an actor that can use its surroundings from the first line of its constructor."""
+    """Create an actor that can use its environment from the first line of its constructor."""
     actor = actor_class.__new__(actor_class)
     actor._surroundings = surroundings  # noqa: SLF001 - the user's class need not call our constructor
     actor.__init__(**settings)  # type: ignore[misc]  # the constructor is the user's

@@ -16,20 +16,20 @@ class QuaestorError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class ConfigFault:
-    """One fault in a configuration file, with its place and, if known, the remedy."""
+    """One error in a configuration file, with its place and, if known, the remedy."""
 
     file: str
     line: int
-    """1-based; 0 when the fault concerns the file as a whole."""
+    """The line number, from 1; 0 when the error concerns the file as a whole."""
     column: int
-    """1-based; 0 when the fault concerns the file as a whole."""
+    """The column number, from 1; 0 when the error concerns the file as a whole."""
     path: str
     """The place in the document, e.g. `agents[1].ports[0]`; empty for the document itself."""
     message: str
     may_pass: bool = False
-    """The file may be correct: this machine lacks something that it may have in a moment."""
+    """Whether the error may be temporary: the file may be correct, and a prerequisite may appear soon."""
     is_lack: bool = False
-    """This machine lacks something for a part of the cluster. At a start this is only a warning."""
+    """Whether this machine misses a prerequisite for a part of the cluster. At a start this is only a warning."""
 
     def __str__(self) -> str:
         """Return `file:line:column: path: message`. Editors can jump to such a place."""
@@ -38,37 +38,37 @@ class ConfigFault:
 
 
 class ConfigError(QuaestorError):
-    """The configuration cannot be used; `faults` has all of its faults, in file order."""
+    """The configuration cannot be used; `faults` has all of its errors, in file order."""
 
     def __init__(self, faults: tuple[ConfigFault, ...], spec: Any = None, configuration: Any = None) -> None:
-        """Take all faults at once, so that one run shows them all.
+        """Take all errors at once, so that one run shows them all.
 
         Args:
-            faults: at least one fault.
+            faults: at least one error.
             spec: the `ClusterSpec` of the files. It is kept only if this machine lacks something, and the files are
                 correct.
             configuration: the content of the files, as `LoadedCluster` has it, as far as it was read. The attribute
-                `configuration` keeps it with `spec`; the attribute `read` keeps it whatever the faults are.
+                `configuration` keeps it with `spec`; the attribute `read` keeps it whatever the errors are.
         """
-        super().__init__("\n".join(str(fault) for fault in faults))
+        super().__init__("\n".join(str(problem) for problem in faults))
         self.faults = faults
-        is_usable = all(fault.is_lack for fault in faults)
+        is_usable = all(problem.is_lack for problem in faults)
         self.spec = spec if is_usable else None
         self.configuration: Any = configuration if is_usable else None
         self.read: Any = configuration
 
     @property
     def leading_file(self) -> str:
-        """The file of the cluster or the balancer. The faults may be in other files, which it names."""
+        """The file of the cluster or the balancer. The errors may be in other files, which it names."""
         return next(iter(self.read.files), self.faults[0].file) if self.read is not None else self.faults[0].file
 
     @property
     def may_pass(self) -> bool:
         """Whether the same files may be usable in a moment."""
-        return bool(self.faults) and all(fault.may_pass for fault in self.faults)
+        return bool(self.faults) and all(problem.may_pass for problem in self.faults)
 
     def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any]]:
-        """Cross process borders with the faults, not with their text."""
+        """Pickle the errors, not their text."""
         return type(self), (self.faults, self.spec, self.read)
 
 
@@ -77,7 +77,7 @@ class NotRunningError(QuaestorError):
 
 
 class ConflictError(QuaestorError):
-    """A request conflicts with the present state: the cluster runs already, or a port is taken."""
+    """A request conflicts with the current state: the cluster runs already, or a port is taken."""
 
 
 class SpawnError(QuaestorError):
@@ -110,7 +110,7 @@ class AskError(QuaestorError):
         self.reason = reason
 
     def __reduce__(self) -> tuple[type[AskError], tuple[str, str]]:
-        """Cross process borders with the fields, not with the text."""
+        """Pickle the fields, not the text."""
         return type(self), (self.name, self.reason)
 
 

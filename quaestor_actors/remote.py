@@ -18,15 +18,15 @@ from types import TracebackType
 from typing import Any, Self
 
 from quaestor_actors.actors.messages.user_actor import (
-    Answer,
+    ActorAnswer,
+    ActorEnvelope,
+    ActorMessageRefused,
     FindActor,
-    Letter,
-    Located,
-    Refused,
-    packed,
-    unpacked,
+    FindActorReply,
+    pack_message,
+    unpack_message,
 )
-from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
 from quaestor_actors.errors import (
     ActorFailedError,
     AskError,
@@ -36,9 +36,9 @@ from quaestor_actors.errors import (
     NotRunningError,
 )
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.actor_system import Connection, attach
-from quaestor_actors.transport.host_endpoint import HOST_CLOCK_SKEW_S
-from quaestor_actors.transport.running_clusters import cookie_of, find_own_cluster, record_of
+from quaestor_actors.transport.actor_system import ActorSystemConnection, attach
+from quaestor_actors.transport.host_endpoint import MAX_HOST_CLOCK_SKEW_S
+from quaestor_actors.transport.running_clusters import find_own_cluster, load_cluster_cookie, require_system_record
 
 TIMEOUT_S = 5.0
 
@@ -58,11 +58,11 @@ LOOK_S = LOOKUP_S
 LOOK_PATIENCE_S = LOOKUP_TIMEOUT_S
 SLICE_S = CHECK_S
 
-_ERRORS = {
-    Trouble.UNKNOWN: NoSuchActorError,
-    Trouble.LOST: HostLostError,
-    Trouble.AWAY: NoAnswerError,
-    Trouble.ENDED: ActorFailedError,
+_ERROR_CLASSES = {
+    ActorProblem.UNKNOWN: NoSuchActorError,
+    ActorProblem.LOST: HostLostError,
+    ActorProblem.AWAY: NoAnswerError,
+    ActorProblem.ENDED: ActorFailedError,
 }
 
 
@@ -86,17 +86,17 @@ class RemoteCluster:
         """Connect to the cluster with this runtime directory.
 
         Raises:
-            NotRunningError: the cluster has ended, or does not answer.
+            NotRunningError: the cluster has stopped, or does not answer.
             OperationError: the cookie cannot be read.
         """
         self._directory = directory
-        record = record_of(directory)
+        record = require_system_record(directory)
         interface = settings.Interface(address=record.address)
         if record.host:
             # Actors on other hosts answer directly, and their clocks may differ.
-            interface = replace(interface, clock_skew_s=HOST_CLOCK_SKEW_S)
-        settings.configure(cookie=cookie_of(directory, record), interface=interface)
-        self._connection = Connection(attach(record.admin_port))
+            interface = replace(interface, clock_skew_s=MAX_HOST_CLOCK_SKEW_S)
+        settings.configure(cookie=load_cluster_cookie(directory, record), interface=interface)
+        self._connection = ActorSystemConnection(attach(record.admin_port))
 
     def __enter__(self) -> Self:
         """Return this connection."""
@@ -127,7 +127,7 @@ class RemoteCluster:
             ActorFailedError: the actor crashed on the message, could not read it, was given up, or has done its work.
             MessageError: the message cannot be pickled or is too large, or the answer cannot be read.
         """
-        return unpacked(self._send(name, packed(message), timeout_s, is_told=False).payload)
+        return unpack_message(self._find_and_send(name, pack_message(message), timeout_s, is_told=False).payload)
 
     def tell(self, name: str, message: object, *, timeout_s: float = TIMEOUT_S) -> None:
         """Send a message to an actor that need not answer it, and return when the actor has begun to handle it.
@@ -144,37 +144,37 @@ class RemoteCluster:
             ActorFailedError: the actor could not read the message, was given up, or has done its work.
             MessageError: the message cannot be pickled, or is too large.
         """
-        self._send(name, packed(message), timeout_s, is_told=True)
+        self._find_and_send(name, pack_message(message), timeout_s, is_told=True)
 
-    def _send(self, name: str, payload: bytes, timeout_s: float, *, is_told: bool) -> Answer:
+    def _find_and_send(self, name: str, payload: bytes, timeout_s: float, *, is_told: bool) -> ActorAnswer:
         deadline = time.monotonic() + timeout_s
         while True:
-            found = self._find(name, deadline, timeout_s)
-            letter = Letter(to=found.name, payload=payload, request_id=_new_id(), is_told=is_told)
-            answer = self._exchange(name, found, letter, deadline, timeout_s)
+            found = self._find_actor(name, deadline, timeout_s)
+            envelope = ActorEnvelope(to=found.name, payload=payload, request_id=_generate_request_id(), is_told=is_told)
+            answer = self._send_and_await_answer(name, found, envelope, deadline, timeout_s)
             if answer is not None:
                 return answer
 
     # Finding the actor
 
-    def _find(self, name: str, deadline: float, timeout_s: float) -> Located:
+    def _find_actor(self, name: str, deadline: float, timeout_s: float) -> FindActorReply:
         """Return the address of an actor as soon as it is running."""
-        trouble = f"its cluster {self._directory.name!r} does not answer"
+        last_error = f"its cluster {self._directory.name!r} does not answer"
         while (now := time.monotonic()) < deadline:
-            located = self._look_up(name, min(deadline, now + LOOKUP_TIMEOUT_S))
+            located = self._look_up_once(name, min(deadline, now + LOOKUP_TIMEOUT_S))
             if located is not None and located.address is not None:
                 return located
             if located is not None:
                 _raise_if_final(name, located.standing)
-                trouble = located.standing.reason
+                last_error = located.standing.reason
             self._connection.receive(max(0.0, min(RETRY_S, deadline - time.monotonic())))
-        raise NoAnswerError(name, f"not found within {timeout_s:g} s: {trouble}")
+        raise NoAnswerError(name, f"not found within {timeout_s:g} s: {last_error}")
 
-    def _look_up(self, name: str, until: float) -> Located | None:
+    def _look_up_once(self, name: str, until: float) -> FindActorReply | None:
         request_id = self._begin_lookup(name)
         while request_id is not None and (left := until - time.monotonic()) > 0:
             message = self._connection.receive(left)
-            if isinstance(message, Located) and message.request_id == request_id:
+            if isinstance(message, FindActorReply) and message.request_id == request_id:
                 return message
         return None
 
@@ -182,29 +182,31 @@ class RemoteCluster:
         """Ask the root for an actor's address; return the request's id, or None if there is no root at the moment."""
         try:
             # The root may have been replaced since the last lookup.
-            record = record_of(self._directory)
+            record = require_system_record(self._directory)
         except NotRunningError:
             return None
-        request_id = _new_id()
-        root = self._connection.address_of(record.root_address)
-        self._connection.begin_to_send(root, FindActor(request_id=request_id, name=name))
+        request_id = _generate_request_id()
+        root = self._connection.parse_address(record.root_address)
+        self._connection.start_send(root, FindActor(request_id=request_id, name=name))
         return request_id
 
     # Asking the actor
 
-    def _exchange(self, name: str, found: Located, letter: Letter, deadline: float, timeout_s: float) -> Answer | None:
+    def _send_and_await_answer(
+        self, name: str, found: FindActorReply, envelope: ActorEnvelope, deadline: float, timeout_s: float
+    ) -> ActorAnswer | None:
         """Return the answer of an actor; None if the actor had ended before it got the message."""
-        is_address_gone = self._connection.begin_to_send(found.address, letter)
+        is_address_gone = self._connection.start_send(found.address, envelope)
         lookup_id, lookup_at = None, time.monotonic() + LOOKUP_S
         while (now := time.monotonic()) < deadline:
             match self._connection.receive(max(0.0, min(CHECK_S, deadline - now))):
-                case Answer(request_id=letter.request_id) as answer:
+                case ActorAnswer(request_id=envelope.request_id) as answer:
                     return answer
-                case Refused(request_id=letter.request_id, is_untouched=True):
+                case ActorMessageRefused(request_id=envelope.request_id, is_untouched=True):
                     return None
-                case Refused(request_id=letter.request_id, reason=reason):
+                case ActorMessageRefused(request_id=envelope.request_id, reason=reason):
                     raise ActorFailedError(name, reason)
-                case Located(request_id=request_id) as located if request_id == lookup_id:
+                case FindActorReply(request_id=request_id) as located if request_id == lookup_id:
                     _raise_if_gone(name, found, located)
             if is_address_gone():
                 return None
@@ -213,23 +215,23 @@ class RemoteCluster:
         raise NoAnswerError(name, f"no answer within {timeout_s:g} s")
 
 
-def _raise_if_final(name: str, standing: ActorStanding) -> None:
-    if standing.trouble is not None and standing.trouble is not Trouble.AWAY:
-        raise _error(name, standing)
+def _raise_if_final(name: str, status: ActorAvailability) -> None:
+    if status.trouble is not None and status.trouble is not ActorProblem.AWAY:
+        raise _build_error(name, status)
 
 
-def _raise_if_gone(name: str, asked: Located, now: Located) -> None:
-    """Give up waiting for an actor that will not answer."""
-    if now.incarnation > asked.incarnation:
+def _raise_if_gone(name: str, original: FindActorReply, current: FindActorReply) -> None:
+    """Raise an error if the actor that was asked has been replaced, or will not come back."""
+    if current.incarnation > original.incarnation:
         raise NoAnswerError(name, "it was replaced while it was asked")
-    if now.address is None:
-        _raise_if_final(name, now.standing)
+    if current.address is None:
+        _raise_if_final(name, current.standing)
 
 
-def _error(name: str, standing: ActorStanding) -> AskError:
-    assert standing.trouble is not None  # noqa: S101 - checked by the callers
-    return _ERRORS[standing.trouble](name, standing.reason)
+def _build_error(name: str, status: ActorAvailability) -> AskError:
+    assert status.trouble is not None  # noqa: S101 - checked by the callers
+    return _ERROR_CLASSES[status.trouble](name, status.reason)
 
 
-def _new_id() -> str:
+def _generate_request_id() -> str:
     return os.urandom(16).hex()

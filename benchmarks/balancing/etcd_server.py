@@ -14,7 +14,7 @@ from measure.follower import DeadlineError
 
 from balancing.deployed_balancer import HOST_NAME, free_port
 from quaestor_actors.adapters.etcd.program import choose_etcd
-from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
+from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
 
 _START_DEADLINE_S = 20.0
 _END_DEADLINE_S = 5.0
@@ -33,14 +33,16 @@ def etcd_server(directory: Path) -> Iterator[int]:
     program = choose_etcd(directory / "data", search_path=os.environ.get("PATH", os.defpath)).path
     clients, peers = free_port(), free_port()
     member = EtcdMember(
-        clients=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=clients),
-        peers=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=peers),
+        client_listener=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=clients),
+        peer_listener=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=peers),
         hosts=(HOST_NAME,),
         data_directory=str(directory / "data"),
         token="benchmark",  # noqa: S106 - no secret: it tells one cluster from another
     )
     with (directory / "log").open("wb") as log:
-        etcd = subprocess.Popen([program, *etcd_arguments(member)], stdout=log, stderr=log, start_new_session=True)
+        etcd = subprocess.Popen(
+            [program, *build_etcd_arguments(member)], stdout=log, stderr=log, start_new_session=True
+        )
     try:
         _await(f"http://{HOST_NAME}:{clients}/health", etcd)
         yield clients

@@ -27,7 +27,7 @@ from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import PREFIX, key_of
+from quaestor_actors.core.registry.location_key import PREFIX, build_location_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import MAX_OPERATIONS, Put
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
@@ -79,7 +79,7 @@ class _Registered:
 
 
 def _key(service: str, port: int) -> str:
-    return key_of(Location(scope="", service_name=service, host_name=HOST_NAME, port=port))
+    return build_location_key(Location(scope="", service_name=service, host_name=HOST_NAME, port=port))
 
 
 async def _ports(stub: Any, service: str) -> list[int]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from measure import processes
 
-from quaestor_actors.cluster import door
+from quaestor_actors.cluster import control_socket
 
 _END_DEADLINE_S = 20.0
 _PAUSE_S = 0.01
@@ -27,7 +27,7 @@ def peers_folder(folder: Path) -> Iterator[Path]:
     try:
         yield folder
     finally:
-        shown = door.ask(str(folder), {"show": {}})
+        shown = control_socket.ask_daemon(str(folder), {"show": {}})
         if shown is not None:
             os.kill(shown["shown"]["pid"], signal.SIGTERM)
         deadline = time.monotonic() + _END_DEADLINE_S

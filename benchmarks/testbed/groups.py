@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.cluster import door
+from quaestor_actors.cluster import control_socket
 from testbed.waiting import PATIENCE_S, wait_until
 
 BENCHMARKS = Path(__file__).parents[1]
@@ -123,11 +123,11 @@ class Groups:
 
     def start(self, group: str, identifier: str, **arguments: Any) -> MemberProcess:
         """Start a member, and wait until it has joined."""
-        member = self.begin(group, identifier, **arguments)
+        member = self.submit_request(group, identifier, **arguments)
         member.expect(joined=...)
         return member
 
-    def begin(self, group: str, identifier: str, **arguments: Any) -> MemberProcess:
+    def submit_request(self, group: str, identifier: str, **arguments: Any) -> MemberProcess:
         """Start a member, and do not wait for it."""
         member = MemberProcess(self.folder, group, identifier, inside=self._inside, **arguments)
         self.members.append(member)
@@ -151,11 +151,11 @@ class Groups:
 
     def ask(self, question: dict[str, Any]) -> dict[str, Any] | None:
         """Ask the daemon a question over a connection of its own; None: there is no daemon."""
-        return door.ask(str(self.folder), question, timeout_s=PATIENCE_S)
+        return control_socket.ask_daemon(str(self.folder), question, timeout_s=PATIENCE_S)
 
     def join(self, group: str, **fields: Any) -> dict[str, Any]:
         """Join over a connection that ends at once, and return the fields of `joined` or `refused`."""
-        with closing(door.connect(str(self.folder))) as connection:
+        with closing(control_socket.connect(str(self.folder))) as connection:
             connection.send({"join": {"group": group, **fields}})
             while True:
                 answer = connection.receive(PATIENCE_S)

@@ -88,7 +88,11 @@ class HurtHost(HostCluster):
     def settle(self) -> None:
         """Wait until the launcher has reported its start."""
         if not self.is_settled:
-            wait_until(lambda: "members serve" in self.output, PATIENCE_S, f"{self.host} to start: {self.output}")
+            wait_until(
+                lambda: "members serve" in self.launcher_output_path,
+                PATIENCE_S,
+                f"{self.host} to start: {self.launcher_output_path}",
+            )
             self.is_settled = True
 
     def kill(self) -> None:
@@ -107,7 +111,7 @@ class HurtHost(HostCluster):
     def leave(self) -> None:
         """Stop the host in order, even if it cannot reach the others."""
         self.settle()
-        assert self.stop(timeout_s=PATIENCE_S) == 0, self.output
+        assert self.stop(timeout_s=PATIENCE_S) == 0, self.launcher_output_path
         self.launcher = None
 
     def events(self) -> list[Event]:

@@ -25,7 +25,7 @@ _CONTEXT.set_forkserver_preload(
         "quaestor_actors.cli.commands.launch",
         "quaestor_actors.cli.commands.registry",
         "quaestor_actors.operations.queries.registry_store",
-        "quaestor_actors.cli.verbs",
+        "quaestor_actors.cli.dispatch",
         "quaestor_actors.config",
         "quaestor_actors.launcher",
         "quaestor_actors.daemon.launcher.configuration_source",

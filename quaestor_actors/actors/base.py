@@ -1,6 +1,6 @@
 """The base classes of the actors in the tree: crash reports, wakeups by key, watched descriptors, and the log.
 
-A `TreeActor` runs in a process of its own (`ProcessActor`), or beside others in that of a carrier
+A `TreeActor` runs in a process of its own (`ProcessActor`), or shares the process of a carrier with other actors
 (`actors.carrier.CarriedActor`). `ProcessActor` works around three traps of Thespian:
 
 - Thespian runs a handler that raises a second time, and sends the exception to the sender. Here the actor reports the
@@ -26,23 +26,23 @@ from thespian.actors import (
     WatchMessage,
 )
 
+from quaestor_actors.actors.environment import ActorEnvironment
 from quaestor_actors.actors.messages.supervision import (
-    AskWhetherItWorks,
+    ActorCrashed,
+    ActorIdentity,
+    CarriedActorMessage,
     CarriedAddress,
-    Crashed,
-    Identity,
+    LivenessCheck,
+    LivenessReply,
+    MessageBatch,
     SetLogLevel,
-    Several,
-    ToCarried,
-    Works,
 )
-from quaestor_actors.actors.outside import Outside
-from quaestor_actors.actors.wakeups import Wakeups
-from quaestor_actors.adapters.machine.descriptors import Descriptors
+from quaestor_actors.actors.wakeups import WakeupQueue
+from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.timer import Timer
 
-MOST_TOGETHER = 100
-"""The most messages that travel as one, which keeps it well below the largest frame."""
+MAX_BATCH_SIZE = 100
+"""The maximum number of messages in one batch. It keeps a batch well below the largest frame."""
 
 
 class TreeActor:
@@ -51,14 +51,14 @@ class TreeActor:
     A subclass implements `receive`, and calls `begin` with the identity from its first message. It also has `send`.
     """
 
-    outside: ClassVar[Outside] = Outside()
-    identity: Identity
+    env: ClassVar[ActorEnvironment] = ActorEnvironment()
+    identity: ActorIdentity
     parent: ActorAddress
     log: logging.Logger
     send: Callable[[Any, Any], None]
-    """Sends a message to an address."""
+    """The function that sends a message to an address."""
 
-    def begin(self, identity: Identity, parent: ActorAddress) -> None:
+    def begin(self, identity: ActorIdentity, parent: ActorAddress) -> None:
         """Set the identity. From here on the parent gets a report of a crash."""
         self.identity = identity
         self.parent = parent
@@ -72,11 +72,11 @@ class TreeActor:
         """Handle a wakeup that `wake_at` arranged."""
         raise NotImplementedError
 
-    def after_watch(self) -> None:
-        """Act once after the handlers of all readable descriptors have run."""
+    def on_descriptors_handled(self) -> None:
+        """Do nothing by default. Called once after the handlers of all readable descriptors have run."""
 
     def on_exit(self) -> None:
-        """Release resources; the actor ends next."""
+        """Release resources just before the actor ends."""
 
     def watch(self, descriptor: int, handler: Callable[[], None]) -> None:
         """Call the handler whenever the descriptor is readable."""
@@ -91,19 +91,19 @@ class TreeActor:
         raise NotImplementedError
 
     def flush(self) -> None:
-        """Send at once what waits for the end of the present handler."""
+        """Send the queued messages now instead of at the end of the current handler."""
         raise NotImplementedError
 
     def end(self) -> None:
         """End this actor as soon as its messages are delivered."""
         raise NotImplementedError
 
-    def epoch_of(self, at: float) -> float:
+    def to_epoch(self, at: float) -> float:
         """Convert a time of the monotonic clock to seconds since the epoch."""
-        return self.outside.wall_clock() - (self.outside.clock() - at)
+        return self.env.wall_clock() - (self.env.clock() - at)
 
-    def reason_of(self, error: Exception) -> str:
-        """Return a line for people about the exception that ends this actor."""
+    def describe_exception(self, error: Exception) -> str:
+        """Return a readable one-line description of the exception that ends this actor."""
         place = traceback.extract_tb(error.__traceback__)[-1]
         return f"{type(error).__name__}: {error} (in {place.name}, {place.filename}:{place.lineno})"
 
@@ -114,21 +114,21 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def __init__(self) -> None:
         """Take no arguments, as Thespian passes none. The first message brings them."""
         super().__init__()
-        self._wakeups = Wakeups()
-        self._timer = self.outside.make(Timer)
-        self._timer_at: float | None = None
-        self._descriptors = self.outside.make(Descriptors)
-        self._watched: dict[int, Callable[[], None]] = {}
-        self.watch(self._timer.fd, self._time_passed)
-        self._parcels: list[tuple[ActorAddress, list[Any]]] = []
-        """The messages that leave together after the present handler, by process."""
-        self._ending = False
+        self._wakeups = WakeupQueue()
+        self._timer = self.env.make(Timer)
+        self._timer_deadline: float | None = None
+        self._descriptors = self.env.make(DescriptorSet)
+        self._handlers_by_fd: dict[int, Callable[[], None]] = {}
+        self.watch(self._timer.fd, self._on_timer)
+        self._outgoing_batches: list[tuple[ActorAddress, list[Any]]] = []
+        """The messages that are sent in batches after the current handler, by target process."""
+        self._is_ending = False
 
-    def begin(self, identity: Identity, parent: ActorAddress) -> None:
+    def begin(self, identity: ActorIdentity, parent: ActorAddress) -> None:
         """Set the identity, and name the process."""
         super().begin(identity, parent)
-        self.outside.set_title(f"quaestor: {identity.cluster}: {identity.name}")
-        self.outside.log_to_stderr(identity.log_level)
+        self.env.set_title(f"quaestor: {identity.cluster}: {identity.name}")
+        self.env.log_to_stderr(identity.log_level)
         self.log = logging.getLogger(identity.name)
 
     def on_wake(self, key: str) -> None:
@@ -136,53 +136,53 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         raise NotImplementedError
 
     def on_log_level(self, message: SetLogLevel) -> None:
-        """Pass the level on to children. By default there are none."""
+        """Pass a new log level on to the children. By default there are none."""
 
-    def after_messages(self) -> None:
-        """Act once after a message, or after all that came together."""
+    def on_messages_handled(self) -> None:
+        """Do nothing by default. Called once after each message or batch of messages."""
 
-    def after_crash(self, reason: str) -> None:
-        """Report the crash to others than the parent; the actor's process ends next."""
+    def on_crash(self, reason: str) -> None:
+        """Report the crash to actors other than the parent, just before the process ends."""
 
     # Messages
 
     def send(self, target: ActorAddress | CarriedAddress, message: Any) -> None:
-        """Send a message, also to an actor that another one carries."""
+        """Send a message to an actor, which may run inside a carrier."""
         if isinstance(target, CarriedAddress):
-            self.post(target.process, ToCarried(name=target.name, message=message))
+            self.post(target.process, CarriedActorMessage(name=target.name, message=message))
         else:
             super().send(target, message)
 
     def post(self, process: ActorAddress, message: Any) -> None:
-        """Send a message to an actor of the tree after the present handler, together with others to the same process.
+        """Queue a message for an actor of the tree. It is sent in a batch after the current handler.
 
-        A carrier and its parent have hundreds of them for each other at once, and each frame has its price.
+        A carrier and its parent have hundreds of messages for each other at once, and each frame is costly.
         """
-        together = next((messages for address, messages in self._parcels if address == process), None)
-        if together is None:
-            self._parcels.append((process, [message]))
+        batch = next((messages for address, messages in self._outgoing_batches if address == process), None)
+        if batch is None:
+            self._outgoing_batches.append((process, [message]))
         else:
-            together.append(message)
+            batch.append(message)
 
     def flush(self) -> None:
-        """Send at once what waits for the end of the present handler."""
-        parcels, self._parcels = self._parcels, []
-        for process, messages in parcels:
-            for first in range(0, len(messages), MOST_TOGETHER):
-                part = messages[first : first + MOST_TOGETHER]
-                self.send(process, part[0] if len(part) == 1 else Several(messages=tuple(part)))
+        """Send the queued messages now instead of at the end of the current handler."""
+        batches, self._outgoing_batches = self._outgoing_batches, []
+        for process, messages in batches:
+            for first in range(0, len(messages), MAX_BATCH_SIZE):
+                part = messages[first : first + MAX_BATCH_SIZE]
+                self.send(process, part[0] if len(part) == 1 else MessageBatch(messages=tuple(part)))
 
     # Descriptors and time
 
     def watch(self, descriptor: int, handler: Callable[[], None]) -> None:
         """Call the handler whenever the descriptor is readable."""
-        if descriptor not in self._watched:
+        if descriptor not in self._handlers_by_fd:
             self._descriptors.add(descriptor)
-        self._watched[descriptor] = handler
+        self._handlers_by_fd[descriptor] = handler
 
     def unwatch(self, descriptor: int) -> None:
         """Stop watching a descriptor, before it is closed."""
-        if self._watched.pop(descriptor, None) is not None:
+        if self._handlers_by_fd.pop(descriptor, None) is not None:
             self._descriptors.remove(descriptor)
 
     def wake_at(self, key: Hashable, at: float | None) -> None:
@@ -192,22 +192,22 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
 
     def _set_timer(self) -> None:
         earliest = self._wakeups.earliest
-        if earliest != self._timer_at:
-            self._timer_at = earliest
+        if earliest != self._timer_deadline:
+            self._timer_deadline = earliest
             self._timer.set(earliest)
 
-    def _time_passed(self) -> None:
+    def _on_timer(self) -> None:
         self._timer.clear()
-        self._timer_at = None
-        for key in self._wakeups.take_due(self.outside.clock()):
+        self._timer_deadline = None
+        for key in self._wakeups.pop_due_keys(self.env.clock()):
             self.on_wake(key)  # type: ignore[arg-type]  # a carrier also has other keys
         self._set_timer()
 
-    # The life of the process
+    # Lifecycle of the process
 
     def end(self) -> None:
         """End this actor's process as soon as its messages are delivered."""
-        self._ending = True
+        self._is_ending = True
         self.flush()
         self.send(self.myAddress, ActorExitRequest(recursive=True))
 
@@ -216,51 +216,51 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         if isinstance(message, ActorExitRequest):
             self.on_exit()
             return None
-        if self._ending:
+        if self._is_ending:
             return None
         try:
-            self._route(message, sender)
-            self.after_messages()
+            self._route_message(message, sender)
+            self.on_messages_handled()
             self.flush()
         except Exception as error:  # noqa: BLE001 - it ends the actor, and the parent gets a report
-            self._crash(error)
-        return ThespianWatch(list(self._descriptors.to_watch))
+            self._report_crash_and_end(error)
+        return ThespianWatch(list(self._descriptors.fds_to_watch))
 
-    def _route(self, message: Any, sender: ActorAddress) -> None:
+    def _route_message(self, message: Any, sender: ActorAddress) -> None:
         match message:
             case WatchMessage():
-                self._handle_ready(self._descriptors.ready(message.ready))
-            case Several():
+                self._handle_readable(self._descriptors.list_readable(message.list_readable))
+            case MessageBatch():
                 for each in message.messages:
-                    if not self._ending:
-                        self._route(each, sender)
+                    if not self._is_ending:
+                        self._route_message(each, sender)
             case SetLogLevel(level=level):
                 self.identity = replace(self.identity, log_level=level)
                 logging.getLogger().setLevel(level.upper())
                 self.on_log_level(message)
-            case AskWhetherItWorks():
-                self.send(sender, Works(identity=self.identity))
+            case LivenessCheck():
+                self.send(sender, LivenessReply(identity=self.identity))
             case PoisonMessage():
                 raise RuntimeError(f"a message could not be sent: {message.details}")
             case _:
                 self.receive(message, sender)
 
-    def _handle_ready(self, descriptors: list[int]) -> None:
-        for descriptor, handler in [(each, self._watched.get(each)) for each in descriptors]:
+    def _handle_readable(self, descriptors: list[int]) -> None:
+        for descriptor, handler in [(each, self._handlers_by_fd.get(each)) for each in descriptors]:
             # An earlier handler may have closed this one, and a new descriptor may have its number.
-            if handler is not None and self._watched.get(descriptor) is handler:
+            if handler is not None and self._handlers_by_fd.get(descriptor) is handler:
                 handler()
-        self.after_watch()
+        self.on_descriptors_handled()
 
-    def _crash(self, error: Exception) -> None:
-        reason = self.reason_of(error)
+    def _report_crash_and_end(self, error: Exception) -> None:
+        reason = self.describe_exception(error)
         identity = getattr(self, "identity", None)
         if identity is None:
-            self.outside.log_to_stderr("info")
+            self.env.log_to_stderr("info")
             logging.getLogger("actor").error("crashed before it had an identity: %s", reason, exc_info=error)
         else:
             self.log.error("crashed: %s", reason, exc_info=error)
             self.flush()
-            self.send(self.parent, Crashed(identity=identity, reason=reason))
-            self.after_crash(reason)
+            self.send(self.parent, ActorCrashed(identity=identity, reason=reason))
+            self.on_crash(reason)
         self.end()

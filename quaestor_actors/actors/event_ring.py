@@ -12,8 +12,8 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 
-MOST_WAITING = 1000
-"""The largest number of waiting events. Older ones are dropped, and an event records their number."""
+MAX_PENDING_EVENTS = 1000
+"""The maximum number of events that wait in memory. Older ones are dropped, and an event records how many."""
 
 RETRY_S = 1.0
 WAKE_KEY = "events"
@@ -29,57 +29,57 @@ class EventRing:
         """
         self._owner = owner
         self._log = EventLog(path)
-        self._waiting: deque[Event] = deque(maxlen=MOST_WAITING)
-        self._lost = 0
-        self._late: tuple[Event, ...] = ()
-        """The events of a write that may still take effect. Only an equal call learns whether it has."""
+        self._pending_events: deque[Event] = deque(maxlen=MAX_PENDING_EVENTS)
+        self._dropped_count = 0
+        self._unconfirmed_events: tuple[Event, ...] = ()
+        """The events of a timed-out write that may still take effect. Only repeating the call shows whether it has."""
         self._retry_at = 0.0
 
     @property
     def now(self) -> float:
-        """The time for an event: seconds since the epoch."""
-        return self._owner.outside.wall_clock()
+        """The timestamp for a new event, in seconds since the epoch."""
+        return self._owner.env.wall_clock()
 
     def write(self, events: Iterable[Event]) -> None:
         """Write these events and the waiting ones. Only the first of several failures is logged."""
-        had_failed = bool(self._waiting or self._late)
+        had_failed = bool(self._pending_events or self._unconfirmed_events)
         for event in events:
-            self._lost += len(self._waiting) == MOST_WAITING
-            self._waiting.append(event)
-        now = self._owner.outside.clock()
+            self._dropped_count += len(self._pending_events) == MAX_PENDING_EVENTS
+            self._pending_events.append(event)
+        now = self._owner.env.clock()
         if now < self._retry_at:
             return
         try:
-            while self._late or self._waiting:
-                self._write_next()
+            while self._unconfirmed_events or self._pending_events:
+                self._write_next_batch()
         except OSError as error:
             self._retry_at = now + RETRY_S
             self._owner.wake_at(WAKE_KEY, self._retry_at)
             if not had_failed:
                 self._owner.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
 
-    def _write_next(self) -> None:
-        if self._late:
-            bounded.write(self._log.path, self._log.append, self._late)
-            self._late = ()
+    def _write_next_batch(self) -> None:
+        if self._unconfirmed_events:
+            bounded.write_with_timeout(self._log.path, self._log.append, self._unconfirmed_events)
+            self._unconfirmed_events = ()
             return
-        events = (*self._loss(), *self._waiting)
+        events = (*self._iter_loss_event(), *self._pending_events)
         try:
-            bounded.write(self._log.path, self._log.append, events)
+            bounded.write_with_timeout(self._log.path, self._log.append, events)
         except UnresponsiveError:
-            self._late, self._lost = events, 0
-            self._waiting.clear()
+            self._unconfirmed_events, self._dropped_count = events, 0
+            self._pending_events.clear()
             raise
-        self._waiting.clear()
-        self._lost = 0
+        self._pending_events.clear()
+        self._dropped_count = 0
 
-    def _loss(self) -> Iterator[Event]:
-        if self._lost:
+    def _iter_loss_event(self) -> Iterator[Event]:
+        if self._dropped_count:
             yield Event(
-                at=self._waiting[0].at,
+                at=self._pending_events[0].at,
                 kind=EventKind.ACTOR,
                 subject=self._owner.identity.name,
                 before=None,
                 after="events lost",
-                reason=f"{self._lost} events before this could not be written to {self._log.path}",
+                reason=f"{self._dropped_count} events before this could not be written to {self._log.path}",
             )

@@ -10,48 +10,48 @@ from thespian.actors import ActorAddress, ThespianWatch
 
 from quaestor_actors.actor import Actor, Sender, Undelivered, made
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.user_actor import (
-    Answer,
+    ActorAnswer,
+    ActorEnvelope,
+    ActorMessageRefused,
     FindActor,
-    Letter,
-    Located,
-    Refused,
+    FindActorReply,
     StartUserActor,
-    packed,
-    unpacked,
+    pack_message,
+    unpack_message,
 )
 from quaestor_actors.adapters.members.actor_class import load_actor_class
-from quaestor_actors.core.hosts.finding import Trouble
+from quaestor_actors.core.hosts.finding import ActorProblem
 from quaestor_actors.errors import ActorClassError, MessageError
-from quaestor_actors.util.directory_names import folder_of_release
+from quaestor_actors.util.directory_names import resolve_release_directory
 
-PATIENCE_S = 5.0
-"""How long messages wait for an actor that is not running before they count as undelivered."""
+DELIVERY_TIMEOUT_S = 5.0
+"""The time for which messages wait for an actor that is not running, before they count as undelivered."""
 
 RETRY_S = 0.2
-KNOWN_FOR_S = 1.0
-"""How long a known address is used without a new lookup. If the actor is replaced meanwhile, messages may be lost."""
+ADDRESS_CACHE_S = 1.0
+"""The time for which an address is used without a new lookup. A replaced actor may lose messages meanwhile."""
 
-_OWN_WAKE = "own "
-_FIND_WAKE = "find"
+_USER_WAKE_PREFIX = "own "
+_LOOKUP_WAKE_KEY = "find"
 
 
 @dataclass(slots=True, kw_only=True)
-class _Receiver:
+class _Recipient:
     """An actor that this one sends messages to."""
 
-    unsent: list[tuple[Any, bytes]] = field(default_factory=list)
-    """Messages that wait for the address, with their pickled forms."""
+    unsent_messages: list[tuple[Any, bytes]] = field(default_factory=list)
+    """The messages that wait for the recipient's address, with their pickled forms."""
     name: str = ""
-    """Its full name, with the host on which it was found."""
+    """The recipient's full name, with the host on which it was found."""
     address: ActorAddress | None = None
-    known_until: float = 0.0
+    address_expires_at: float = 0.0
     request_id: str = ""
-    """The id of the present lookup; empty: there is none."""
-    ask_at: float | None = None
+    """The id of the running lookup; empty if there is none."""
+    next_lookup_at: float | None = None
     give_up_at: float = 0.0
-    trouble: str = "no answer"
+    last_error: str = "no answer"
 
 
 class UserActor(ProcessActor):
@@ -61,23 +61,23 @@ class UserActor(ProcessActor):
     _actor: Actor
 
     def __init__(self) -> None:
-        """Begin empty; StartUserActor brings the specification."""
+        """Create the actor without the user's object; StartUserActor brings the specification."""
         super().__init__()
         self._sender: Sender | None = None
         """The sender of the message that is being handled."""
-        self._receivers: dict[str, _Receiver] = {}
-        self._lookups = 0
+        self._recipients: dict[str, _Recipient] = {}
+        self._lookup_count = 0
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root, and those for the user's object."""
         match message:
             case StartUserActor():
                 self._start(message, sender)
-            case Letter():
-                self._take(message, sender)
-            case Located():
-                self._located(message)
-            case Stop():
+            case ActorEnvelope():
+                self._deliver_envelope(message, sender)
+            case FindActorReply():
+                self._handle_lookup_result(message)
+            case StopActor():
                 self._actor.on_stop()
                 self.finish()
             case _:
@@ -85,34 +85,34 @@ class UserActor(ProcessActor):
 
     def on_wake(self, key: str) -> None:
         """Wake the user's object, or look up receivers again."""
-        if key == _FIND_WAKE:
+        if key == _LOOKUP_WAKE_KEY:
             self._repeat_lookups()
         else:
-            self._actor.on_wake(key.removeprefix(_OWN_WAKE))
+            self._actor.on_wake(key.removeprefix(_USER_WAKE_PREFIX))
 
     def _start(self, message: StartUserActor, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self.name = message.name
         spec = message.spec
-        folder = folder_of_release(spec.folder, spec.release)
-        actor_class = load_actor_class(spec.class_name, folder=folder, settings=spec.settings)
+        directory = resolve_release_directory(spec.folder, spec.release)
+        actor_class = load_actor_class(spec.class_name, directory=directory, settings=spec.settings)
         self._actor = made(actor_class, dict(spec.settings), self)
-        self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
+        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    def _take(self, letter: Letter, address: ActorAddress) -> None:
-        if letter.to != self.name:
+    def _deliver_envelope(self, envelope: ActorEnvelope, address: ActorAddress) -> None:
+        if envelope.to != self.name:
             # The address belonged to another actor before.
-            self._leave_untouched(letter, address, f"{letter.to} is no longer at this address")
+            self._refuse_unprocessed(envelope, address, f"{envelope.to} is no longer at this address")
             return
-        sender = Sender(name=letter.sender, address=address, request_id=letter.request_id)
+        sender = Sender(name=envelope.sender, address=address, request_id=envelope.request_id)
         try:
-            message = unpacked(letter.payload)
+            message = unpack_message(envelope.payload)
         except MessageError as error:
-            self.log.warning("from %s: %s", letter.sender or "a program", error)
-            self._refuse(sender, str(error))
+            self.log.warning("from %s: %s", envelope.sender or "a program", error)
+            self._refuse_request(sender, str(error))
             return
-        if letter.is_told:
-            self.send(address, Answer(request_id=letter.request_id, payload=packed(None)))
+        if envelope.is_told:
+            self.send(address, ActorAnswer(request_id=envelope.request_id, payload=pack_message(None)))
             sender = replace(sender, request_id="")
         self._sender = sender
         self._actor.receive(message, sender)
@@ -120,37 +120,37 @@ class UserActor(ProcessActor):
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
         """Route one message of the actor system. While this actor ends, messages are left for its successor."""
-        if self._ending and isinstance(message, Letter):
-            self._leave_untouched(message, sender, f"{self.name} is ending")
+        if self._is_ending and isinstance(message, ActorEnvelope):
+            self._refuse_unprocessed(message, sender, f"{self.name} is ending")
         return super().receiveMessage(message, sender)
 
-    def _leave_untouched(self, letter: Letter, sender: ActorAddress, reason: str) -> None:
-        if letter.request_id:
-            self.send(sender, Refused(request_id=letter.request_id, reason=reason, is_untouched=True))
+    def _refuse_unprocessed(self, envelope: ActorEnvelope, sender: ActorAddress, reason: str) -> None:
+        if envelope.request_id:
+            self.send(sender, ActorMessageRefused(request_id=envelope.request_id, reason=reason, is_untouched=True))
 
-    def _refuse(self, sender: Sender, reason: str) -> None:
+    def _refuse_request(self, sender: Sender, reason: str) -> None:
         if sender.request_id:
-            self.send(sender.address, Refused(request_id=sender.request_id, reason=reason))
+            self.send(sender.address, ActorMessageRefused(request_id=sender.request_id, reason=reason))
 
-    def reason_of(self, error: Exception) -> str:
-        """Return a line for people about the exception that ends this actor."""
+    def describe_exception(self, error: Exception) -> str:
+        """Return a readable one-line description of the exception that ends this actor."""
         # If the class cannot be loaded, the place in our own code does not matter.
-        return str(error) if isinstance(error, ActorClassError) else super().reason_of(error)
+        return str(error) if isinstance(error, ActorClassError) else super().describe_exception(error)
 
-    def after_crash(self, reason: str) -> None:
+    def on_crash(self, reason: str) -> None:
         """Refuse the message that was being handled. The parent has got its report, so a new lookup finds the crash."""
         if self._sender is not None:
-            self._refuse(self._sender, f"{self.name} crashed: {reason}")
+            self._refuse_request(self._sender, f"{self.name} crashed: {reason}")
 
     # What the user's object calls
 
     def tell(self, to: str | Sender, message: Any) -> None:
         """Send a message; see `Actor.tell`."""
-        payload = packed(message)
+        payload = pack_message(message)
         if isinstance(to, str) or to.name:
-            self._post(to if isinstance(to, str) else to.name, message, payload)
+            self._send_by_name(to if isinstance(to, str) else to.name, message, payload)
         elif to.request_id:
-            self.send(to.address, Answer(request_id=to.request_id, payload=payload))
+            self.send(to.address, ActorAnswer(request_id=to.request_id, payload=payload))
 
     def reply(self, message: Any) -> None:
         """Answer the message that is being handled; see `Actor.reply`."""
@@ -160,72 +160,78 @@ class UserActor(ProcessActor):
 
     def wake_in(self, seconds: float | None, key: str) -> None:
         """Arrange a call of `on_wake`; see `Actor.wake_in`."""
-        self.wake_at(_OWN_WAKE + key, None if seconds is None else self.outside.clock() + seconds)
+        self.wake_at(_USER_WAKE_PREFIX + key, None if seconds is None else self.env.clock() + seconds)
 
     def finish(self) -> None:
-        """End in order; see `Actor.finish`."""
-        self.send(self.parent, Stopped(identity=self.identity))
+        """End gracefully; see `Actor.finish`."""
+        self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()
 
     # Messages to other actors
 
-    def _post(self, to: str, message: Any, payload: bytes) -> None:
-        now = self.outside.clock()
-        known = self._receivers.setdefault(to, _Receiver())
-        if known.address is not None and now < known.known_until and not known.unsent:
-            self._write(known.name, known.address, payload)
+    def _send_by_name(self, to: str, message: Any, payload: bytes) -> None:
+        now = self.env.clock()
+        recipient = self._recipients.setdefault(to, _Recipient())
+        if recipient.address is not None and now < recipient.address_expires_at and not recipient.unsent_messages:
+            self._send_envelope(recipient.name, recipient.address, payload)
             return
-        if not known.unsent:
-            known.give_up_at = now + PATIENCE_S
-        known.unsent.append((message, payload))
-        if not known.request_id and known.ask_at is None:
-            self._look_up(to, known)
+        if not recipient.unsent_messages:
+            recipient.give_up_at = now + DELIVERY_TIMEOUT_S
+        recipient.unsent_messages.append((message, payload))
+        if not recipient.request_id and recipient.next_lookup_at is None:
+            self._look_up_recipient(to, recipient)
 
-    def _write(self, to: str, address: ActorAddress, payload: bytes) -> None:
-        self.send(address, Letter(to=to, payload=payload, sender=self.name))
+    def _send_envelope(self, to: str, address: ActorAddress, payload: bytes) -> None:
+        self.send(address, ActorEnvelope(to=to, payload=payload, sender=self.name))
 
-    def _look_up(self, name: str, known: _Receiver) -> None:
-        self._lookups += 1
-        known.request_id = f"{self._lookups} {name}"
+    def _look_up_recipient(self, name: str, recipient: _Recipient) -> None:
+        self._lookup_count += 1
+        recipient.request_id = f"{self._lookup_count} {name}"
         # If the actor that should answer ends, the answer is lost.
-        known.ask_at = self.outside.clock() + KNOWN_FOR_S + RETRY_S
-        self.send(self.parent, FindActor(request_id=known.request_id, name=name))
+        recipient.next_lookup_at = self.env.clock() + ADDRESS_CACHE_S + RETRY_S
+        self.send(self.parent, FindActor(request_id=recipient.request_id, name=name))
         self._schedule_lookups()
 
-    def _located(self, found: Located) -> None:
+    def _handle_lookup_result(self, found: FindActorReply) -> None:
         name = found.request_id.partition(" ")[2]
-        known = self._receivers.get(name)
-        if known is None or known.request_id != found.request_id:
+        recipient = self._recipients.get(name)
+        if recipient is None or recipient.request_id != found.request_id:
             return
-        now = self.outside.clock()
-        known.request_id, known.ask_at = "", None
+        now = self.env.clock()
+        recipient.request_id, recipient.next_lookup_at = "", None
         if found.address is not None:
-            known.name, known.address, known.known_until = found.name, found.address, now + KNOWN_FOR_S
-            unsent, known.unsent = known.unsent, []
+            recipient.name, recipient.address, recipient.address_expires_at = (
+                found.name,
+                found.address,
+                now + ADDRESS_CACHE_S,
+            )
+            unsent, recipient.unsent_messages = recipient.unsent_messages, []
             for _, payload in unsent:
-                self._write(found.name, found.address, payload)
-        elif found.standing.trouble is Trouble.AWAY:
-            known.trouble, known.ask_at = found.standing.reason, now + RETRY_S
+                self._send_envelope(found.name, found.address, payload)
+        elif found.standing.trouble is ActorProblem.AWAY:
+            recipient.last_error, recipient.next_lookup_at = found.standing.reason, now + RETRY_S
         else:
-            self._give_up(name, known, found.standing.reason)
+            self._give_up_delivery(name, recipient, found.standing.reason)
         self._schedule_lookups()
 
     def _repeat_lookups(self) -> None:
-        now = self.outside.clock()
-        for name, known in list(self._receivers.items()):
-            if known.ask_at is None or known.ask_at > now:
+        now = self.env.clock()
+        for name, recipient in list(self._recipients.items()):
+            if recipient.next_lookup_at is None or recipient.next_lookup_at > now:
                 continue
-            if now >= known.give_up_at:
-                self._give_up(name, known, f"{known.trouble}, for {PATIENCE_S:g} s")
+            if now >= recipient.give_up_at:
+                self._give_up_delivery(name, recipient, f"{recipient.last_error}, for {DELIVERY_TIMEOUT_S:g} s")
             else:
-                self._look_up(name, known)
+                self._look_up_recipient(name, recipient)
         self._schedule_lookups()
 
-    def _give_up(self, name: str, known: _Receiver, reason: str) -> None:
-        del self._receivers[name]
-        for message, _ in known.unsent:
+    def _give_up_delivery(self, name: str, recipient: _Recipient, reason: str) -> None:
+        del self._recipients[name]
+        for message, _ in recipient.unsent_messages:
             self._actor.on_undelivered(Undelivered(to=name, message=message, reason=reason))
 
     def _schedule_lookups(self) -> None:
-        times = [known.ask_at for known in self._receivers.values() if known.ask_at is not None]
-        self.wake_at(_FIND_WAKE, min(times, default=None))
+        times = [
+            recipient.next_lookup_at for recipient in self._recipients.values() if recipient.next_lookup_at is not None
+        ]
+        self.wake_at(_LOOKUP_WAKE_KEY, min(times, default=None))

@@ -6,19 +6,19 @@ import heapq
 from collections.abc import Hashable, Iterator
 from itertools import count
 
-_SPARE_ENTRIES = 64
-"""The number of outdated entries, beyond one for each key, that are worth a new heap."""
+_MAX_SPARE_ENTRIES = 64
+"""The number of outdated heap entries, beyond one for each key, above which the heap is rebuilt."""
 
 
-class Wakeups:
-    """A time for each key."""
+class WakeupQueue:
+    """A priority queue that holds one wakeup time for each key."""
 
     def __init__(self) -> None:
-        """Begin without any."""
+        """Create an empty queue."""
         self._times: dict[Hashable, float] = {}
         self._heap: list[tuple[float, int, Hashable]] = []
-        """The times in order. An entry counts only while its key still has that time."""
-        self._numbers = count()
+        """The heap of the times. An entry is valid only while its key still has that time."""
+        self._sequence_numbers = count()
 
     def set(self, key: Hashable, at: float | None) -> None:
         """Set the time of a key instead of any earlier one; None removes it."""
@@ -28,11 +28,11 @@ class Wakeups:
             del self._times[key]
             return
         self._times[key] = at
-        if len(self._heap) > 2 * len(self._times) + _SPARE_ENTRIES:
-            self._heap = [(time, next(self._numbers), other) for other, time in self._times.items()]
+        if len(self._heap) > 2 * len(self._times) + _MAX_SPARE_ENTRIES:
+            self._heap = [(time, next(self._sequence_numbers), other) for other, time in self._times.items()]
             heapq.heapify(self._heap)
         else:
-            heapq.heappush(self._heap, (at, next(self._numbers), key))
+            heapq.heappush(self._heap, (at, next(self._sequence_numbers), key))
 
     @property
     def earliest(self) -> float | None:
@@ -41,7 +41,7 @@ class Wakeups:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
-    def take_due(self, now: float) -> Iterator[Hashable]:
+    def pop_due_keys(self, now: float) -> Iterator[Hashable]:
         """Yield each key whose time has come, and forget its time. The caller may change times meanwhile."""
         due = []
         while (at := self.earliest) is not None and at <= now:

@@ -1,1 +1,1 @@
-"""The outside world, in a room for each subject: processes, servers, etcd, files, the machine."""
+"""All input and output, with a package for each subject: processes, servers, etcd, files, the machine."""

@@ -8,17 +8,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.view import ActorView, TreeView
-from quaestor_actors.chaos.plan import Target
+from quaestor_actors.chaos.plan import FaultTarget
 from quaestor_actors.chaos.processes import ProcessSnapshot
-from quaestor_actors.core.agent.group import member_names
+from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
-DEAD_S = 2.0
-"""Answers may name a dead member for this time. Usually it takes milliseconds; the rest is for a busy machine."""
-SILENCE_S = 1.0
-"""A balancer checks a location that it has named to clients, and that is silent for this time (docs/balancer.md)."""
-ANSWER_WITHIN_S = 5.0
-"""Without faults on the way to the balancer, clients must not wait longer for an answer."""
+MAX_STALE_ANSWER_S = 2.0
+"""The seconds for which answers may name a dead member. Milliseconds are usual, but machines get busy."""
+BALANCER_CHECK_DELAY_S = 1.0
+"""The seconds of silence after which a balancer checks a location it has named (docs/balancer.md)."""
+MAX_ANSWER_GAP_S = 5.0
+"""The longest time that clients may wait for an answer, unless a fault affects the balancer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,12 +27,12 @@ class ClientAnswer:
 
     asked_at: float
     answered_at: float
-    """Both in monotonic seconds."""
+    """The time of the answer. Like `asked_at`, it is in monotonic seconds."""
     service: str
     ports: frozenset[int]
 
 
-class Staleness:
+class StaleAnswerChecker:
     """Checks that answers name only live members, except for the time that the cluster needs to notice a death.
 
     A port is dead from the first snapshot in which no running process has it, until a snapshot in which one has it
@@ -45,27 +45,27 @@ class Staleness:
         Args:
             response_timeout_s: the balancer omits a location that does not answer it within this time.
         """
-        self._hung_s = DEAD_S + SILENCE_S + response_timeout_s
-        self._alive: frozenset[int] = frozenset()
+        self._max_hung_s = MAX_STALE_ANSWER_S + BALANCER_CHECK_DELAY_S + response_timeout_s
+        self._live_ports: frozenset[int] = frozenset()
         self._dead_since: dict[int, float] = {}
         self._hung_since: dict[int, float] = {}
-        self._pending: deque[ClientAnswer] = deque()
-        self.judged_since = -math.inf
-        """Until this time a fault may have prevented correct answers; a death before it counts from here."""
+        self._pending_answers: deque[ClientAnswer] = deque()
+        self.checks_valid_since = -math.inf
+        """The time until which a fault may have prevented correct answers. An earlier death counts from here."""
 
     def add_answer(self, answer: ClientAnswer) -> None:
         """Add an answer; it is judged with the next snapshot."""
-        for port in answer.ports - self._alive - self._dead_since.keys() - self._hung_since.keys():
+        for port in answer.ports - self._live_ports - self._dead_since.keys() - self._hung_since.keys():
             # In no snapshot yet: a new member's port, or one without a process.
             self._dead_since[port] = answer.asked_at
-        self._pending.append(answer)
+        self._pending_answers.append(answer)
 
     def add_snapshot(self, snapshot: ProcessSnapshot) -> list[str]:
         """Add a snapshot, and return the violations in answers from before it."""
         members = [each for each in snapshot.processes if each.port is not None]
         running = frozenset(each.port for each in members if each.port and not each.is_stopped)
         hung = frozenset(each.port for each in members if each.port) - running
-        for port in self._alive - running - hung:
+        for port in self._live_ports - running - hung:
             self._dead_since.setdefault(port, snapshot.at)
         for port in hung:
             self._hung_since.setdefault(port, snapshot.at)
@@ -74,32 +74,34 @@ class Staleness:
             self._dead_since.setdefault(port, snapshot.at)
         self._hung_since = {port: at for port, at in self._hung_since.items() if port in hung}
         self._dead_since = {port: at for port, at in self._dead_since.items() if port not in running}
-        self._alive = running
-        wrong: list[str] = []
-        while self._pending and self._pending[0].answered_at < snapshot.at:
-            wrong.extend(self._judge(self._pending.popleft()))
-        return wrong
+        self._live_ports = running
+        violations: list[str] = []
+        while self._pending_answers and self._pending_answers[0].answered_at < snapshot.at:
+            violations.extend(self._check_answer(self._pending_answers.popleft()))
+        return violations
 
-    def _judge(self, answer: ClientAnswer) -> list[str]:
-        wrong = []
+    def _check_answer(self, answer: ClientAnswer) -> list[str]:
+        violations = []
         for how, since_by_port, limit_s in (
-            ("dead", self._dead_since, DEAD_S),
-            ("hung", self._hung_since, self._hung_s),
+            ("dead", self._dead_since, MAX_STALE_ANSWER_S),
+            ("hung", self._hung_since, self._max_hung_s),
         ):
             for port in answer.ports & since_by_port.keys():
-                age_s = answer.asked_at - max(since_by_port[port], self.judged_since)
+                age_s = answer.asked_at - max(since_by_port[port], self.checks_valid_since)
                 if age_s > limit_s:
-                    wrong.append(
+                    violations.append(
                         f"an answer for {answer.service} names port {port}, which had been {how} for {age_s:.1f} s "
                         f"when the request was sent (allowed: {limit_s:g} s)"
                     )
-        return wrong
+        return violations
 
 
-def duplicates(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
+def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
     """Return the members with several processes in both snapshots; a process that was just ending is in only one."""
-    found = before.duplicates()
-    lasting = {name: claimants & found.get(name, frozenset()) for name, claimants in now.duplicates().items()}
+    found = before.find_duplicate_members()
+    lasting = {
+        name: claimants & found.get(name, frozenset()) for name, claimants in now.find_duplicate_members().items()
+    }
     return [
         f"{name} has {len(claimants)} live processes: pids {', '.join(str(pid) for pid, _ in sorted(claimants))}"
         for name, claimants in lasting.items()
@@ -107,20 +109,20 @@ def duplicates(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
     ]
 
 
-def services_of(spec: ClusterSpec) -> list[str]:
+def list_services(spec: ClusterSpec) -> list[str]:
     """Return the services that clients can ask for."""
-    return sorted({service for agent in _managed_agents(spec) for service in _registered_services(agent)})
+    return sorted({service for agent in _list_managed_agents(spec) for service in _list_registered_services(agent)})
 
 
-def _managed_agents(spec: ClusterSpec) -> list[AgentSpec]:
+def _list_managed_agents(spec: ClusterSpec) -> list[AgentSpec]:
     return [agent for agent in spec.agents if not agent.is_builtin_balancer]
 
 
-def _registered_services(agent: AgentSpec) -> tuple[str, ...]:
+def _list_registered_services(agent: AgentSpec) -> tuple[str, ...]:
     return () if agent.exclude_from_registry else agent.service_names
 
 
-def why_unhealthy(
+def explain_unhealthy_cluster(
     spec: ClusterSpec, tree: TreeView | None, snapshot: ProcessSnapshot, answers: Mapping[str, frozenset[int]] | None
 ) -> str | None:
     """Return why a cluster is not healthy; None if it is.
@@ -134,27 +136,27 @@ def why_unhealthy(
     if tree is None:
         return "the cluster does not answer"
     return (
-        _member_problem(spec, tree, snapshot)
-        or _actor_problems(tree, snapshot)
-        or _registry_problem(tree)
-        or (_answer_problem(spec, tree, answers) if answers is not None else None)
+        _find_member_problem(spec, tree, snapshot)
+        or _find_process_problem(tree, snapshot)
+        or _find_registry_problem(tree)
+        or (_find_answer_problem(spec, tree, answers) if answers is not None else None)
     )
 
 
-def _member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
+def _find_member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     # An agent that has done its work has no members.
     done = {each.agent for each in tree.agents if each.phase == "done"}
     expected = {
         name: agent
-        for agent in _managed_agents(spec)
+        for agent in _list_managed_agents(spec)
         if agent.agent_type not in done
-        for name in member_names(agent.agent_type, agent.process_count)
+        for name in list_member_names(agent.agent_type, agent.process_count)
     }
     found = {each.member: each for each in tree.members}
     if surplus := found.keys() - expected.keys() - {n for n in found if n.rpartition("/")[0] in done}:
         return f"{', '.join(sorted(surplus))} should not be there"
     for name in expected:
-        member, seen = found.get(name), snapshot.by_name(name)
+        member, seen = found.get(name), snapshot.find_by_name(name)
         if member is None:
             return f"{name} is missing in the status"
         if member.state != "serving":
@@ -164,32 +166,35 @@ def _member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot
     return None
 
 
-def _actor_problems(tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
+def _find_process_problem(tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     counted = Counter(each.name for each in snapshot.processes if each.role is not None)
     if many := [name for name, count in counted.items() if count > 1]:
         return f"{many[0]} runs {counted[many[0]]} times"
     if stopped := [each for each in snapshot.processes if each.is_stopped]:
         return f"{stopped[0]} is stopped"
-    for role in (Target.LAUNCHER, Target.ACTOR_SYSTEM):
-        if not snapshot.of(role):
+    for role in (FaultTarget.LAUNCHER, FaultTarget.ACTOR_SYSTEM):
+        if not snapshot.filter_by_role(role):
             return f"the {role} does not run"
-    # Until a new launcher has taken over, the parent is init or another subreaper.
-    (launcher,), (system,) = snapshot.of(Target.LAUNCHER), snapshot.of(Target.ACTOR_SYSTEM)
-    if system.parent != launcher.pid:
-        return f"{system} belongs to pid {system.parent}, not to {launcher}"
-    return next((why for actor in tree.actors if (why := _actor_problem(actor, snapshot))), None)
+    # Until a new launcher has adopted the actors, the parent is init or another subreaper.
+    (launcher,), (system,) = (
+        snapshot.filter_by_role(FaultTarget.LAUNCHER),
+        snapshot.filter_by_role(FaultTarget.ACTOR_SYSTEM),
+    )
+    if system.parent_pid != launcher.pid:
+        return f"{system} belongs to pid {system.parent_pid}, not to {launcher}"
+    return next((why for actor in tree.actors if (why := _find_actor_problem(actor, snapshot))), None)
 
 
-def _actor_problem(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
+def _find_actor_problem(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
     if actor.state != "running":
         return f"{actor.name} is {actor.state.replace('_', ' ')}: {actor.reason}"
-    seen = snapshot.of_actor(actor.name)
+    seen = snapshot.find_actor_process(actor.name)
     if seen is None or seen.pid != actor.pid:
         return f"{actor.name} should be pid {actor.pid}, but is {seen or 'not running'}"
     return None
 
 
-def _registry_problem(tree: TreeView) -> str | None:
+def _find_registry_problem(tree: TreeView) -> str | None:
     registry = tree.registry
     if registry is None:
         return "the status lacks the registry"
@@ -198,9 +203,11 @@ def _registry_problem(tree: TreeView) -> str | None:
     return None
 
 
-def _answer_problem(spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]) -> str | None:
-    for service in services_of(spec):
-        agents = {agent.agent_type for agent in _managed_agents(spec) if service in _registered_services(agent)}
+def _find_answer_problem(spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]) -> str | None:
+    for service in list_services(spec):
+        agents = {
+            agent.agent_type for agent in _list_managed_agents(spec) if service in _list_registered_services(agent)
+        }
         members = (each for each in tree.members if each.member.rpartition("/")[0] in agents)
         wanted = frozenset(each.port for each in members if each.port)
         if answers.get(service) != wanted:

@@ -1,4 +1,4 @@
-"""The test cluster into which faults are injected: its launcher, its folders and its processes."""
+"""The test cluster into which faults are injected: its launcher, its directories and its processes."""
 
 from __future__ import annotations
 
@@ -19,72 +19,75 @@ from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.chaos.clock import WallClock
-from quaestor_actors.chaos.configuration import ENDED_JOBS, Copy, make_copy
-from quaestor_actors.chaos.disk import FILLER, Disk, make_disk
-from quaestor_actors.chaos.plan import NotPossibleError, Target
-from quaestor_actors.chaos.processes import Marks, ProcessSnapshot, SeenProcess, look
+from quaestor_actors.chaos.clock import AdjustableClock
+from quaestor_actors.chaos.configuration import ENDED_JOBS_FILE, ConfigurationCopy, copy_configuration
+from quaestor_actors.chaos.disk import FILLER_NAME, Disk, make_disk
+from quaestor_actors.chaos.plan import FaultNotPossibleError, FaultTarget
+from quaestor_actors.chaos.processes import ClusterIdentity, ObservedProcess, ProcessSnapshot, scan_processes
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError, QuaestorError
 from quaestor_actors.util import system_calls
 
-_LAUNCH = (
-    "import sys; from quaestor_actors.chaos.clock import go_by; go_by(sys.argv.pop(1)); "
+_LAUNCH_CODE = (
+    "import sys; from quaestor_actors.chaos.clock import install_wall_clock; install_wall_clock(sys.argv.pop(1)); "
     "from quaestor_actors.cli.main import main; main()"
 )
-_NOT_INHERITED = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.VARIABLES})
-"""The test cluster has a cookie of its own, and no service manager."""
-STOP_S = 60.0
-_HOLD_S = 2.0
-_KILL_ROUNDS = 50
-_KILL_PAUSE_S = 0.1
+_EXCLUDED_VARIABLES = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.NOTIFY_VARIABLES})
+"""The variables that the test cluster does not inherit: it has its own cookie, and no service manager."""
+STOP_TIMEOUT_S = 60.0
+_SUSPEND_TIMEOUT_S = 2.0
+_KILL_ATTEMPTS = 50
+_KILL_RETRY_DELAY_S = 0.1
 
 
 class ChaosCluster:
-    """A cluster in a temporary folder. It signals only its own processes."""
+    """A cluster in a temporary directory. It signals only its own processes."""
 
     def __init__(
         self,
         original: Path | None,
         *,
         environ: Mapping[str, str],
-        ask: Callable[[Path], TreeView],
+        fetch_tree: Callable[[Path], TreeView],
         make_disk: Callable[[Path], Disk] = make_disk,
     ) -> None:
         """Prepare the cluster; nothing runs yet.
 
         Args:
-            original: the folder whose configuration is copied; None: the sample's.
+            original: the directory whose configuration is copied; None: the sample's.
             environ: the environment of this process.
-            ask: returns the tree of a running cluster by its runtime directory; without an answer a QuaestorError.
-            make_disk: makes the disk for state and logs in a folder. The default mounts a file system that only this
+            fetch_tree: returns the tree of a running cluster by its runtime directory; without an answer a
+                QuaestorError.
+            make_disk: makes the disk for state and logs in a directory. The default mounts a file system that only this
                 process sees, so it needs a process of its own.
 
         Raises:
             ConfigError: the configuration cannot be used.
             OperationError: it registers in an etcd that does not belong to it.
         """
-        self._ask = ask
-        self.folder = Path(tempfile.mkdtemp(prefix="quaestor-chaos-")).resolve()
+        self._fetch_tree = fetch_tree
+        self.directory = Path(tempfile.mkdtemp(prefix="quaestor-chaos-")).resolve()
         self.name = f"chaos-{uuid.uuid4().hex[:8]}"
-        configuration = self.folder / "conf"
+        configuration = self.directory / "conf"
         configuration.mkdir()
         try:
-            self.copy: Copy = make_copy(original, configuration, name=self.name, environ=environ)
-            (self.folder / "disk").mkdir()
-            self.disk: Disk = make_disk(self.folder / "disk")
+            self.config_copy: ConfigurationCopy = copy_configuration(
+                original, configuration, name=self.name, environ=environ
+            )
+            (self.directory / "disk").mkdir()
+            self.disk: Disk = make_disk(self.directory / "disk")
         except BaseException:
-            shutil.rmtree(self.folder)
+            shutil.rmtree(self.directory)
             raise
-        self.clock = WallClock(self.folder / "clock")
-        self.runtime = self.disk.path / "run"
-        self._environment = {key: value for key, value in environ.items() if key not in _NOT_INHERITED} | {
-            "QUAESTOR_RUNTIME_DIR": str(self.runtime),
+        self.clock = AdjustableClock(self.directory / "clock")
+        self.runtime_root = self.disk.path / "run"
+        self._environment = {key: value for key, value in environ.items() if key not in _EXCLUDED_VARIABLES} | {
+            "QUAESTOR_RUNTIME_DIR": str(self.runtime_root),
             "QUAESTOR_LOG_DIR": str(self.disk.path / "log"),
-            "QUAESTOR_SECRETS_DIR": str(self.folder / "secrets"),
+            "QUAESTOR_SECRETS_DIR": str(self.directory / "secrets"),
         }
-        self._marks = Marks(cluster=self.name, runtime_directory=self.runtime)
+        self._identity = ClusterIdentity(cluster=self.name, runtime_directory=self.runtime_root)
         self._launcher: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -92,24 +95,33 @@ class ChaosCluster:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End all processes, and remove the folder unless `keep_evidence` was called."""
+        """End all processes, and remove the directory unless `keep_evidence` was called."""
         self.kill_all()
         self.disk.remove()
-        if not self.evidence.exists():
-            shutil.rmtree(self.folder)
+        if not self.evidence_directory.exists():
+            shutil.rmtree(self.directory)
 
     # The launcher
 
     @property
-    def output(self) -> Path:
-        """The output of all launchers."""
-        return self.folder / "launcher.out"
+    def launcher_output_path(self) -> Path:
+        """The path of the file with the output of all launchers."""
+        return self.directory / "launcher.out"
 
     def launch(self) -> None:
         """Start a launcher."""
-        with self.output.open("ab") as output:
+        with self.launcher_output_path.open("ab") as output:
             self._launcher = subprocess.Popen(
-                [sys.executable, "-P", "-c", _LAUNCH, str(self.clock.path), "cluster", "-c", str(self.copy.folder)],
+                [
+                    sys.executable,
+                    "-P",
+                    "-c",
+                    _LAUNCH_CODE,
+                    str(self.clock.path),
+                    "cluster",
+                    "-c",
+                    str(self.config_copy.directory),
+                ],
                 env=self._environment,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -120,14 +132,14 @@ class ChaosCluster:
 
     @property
     def launcher_pid(self) -> int | None:
-        """None: no launcher was started."""
+        """The pid of the last launcher; None if none was started."""
         return None if self._launcher is None else self._launcher.pid
 
-    def ended_with(self) -> int | None:
+    def poll_exit_code(self) -> int | None:
         """Return the exit code of the launcher, a negative signal number if it was killed; None while it runs."""
         return None if self._launcher is None else self._launcher.poll()
 
-    def wait_for_end(self, timeout_s: float = STOP_S) -> int | None:
+    def wait_for_exit(self, timeout_s: float = STOP_TIMEOUT_S) -> int | None:
         """Wait until the launcher has ended, and return its exit code; None if it has not ended in time."""
         if self._launcher is None:
             return None
@@ -140,7 +152,7 @@ class ChaosCluster:
         """Stop the cluster in order; return the launcher's exit code, or None if it did not end in time."""
         if self._launcher is not None and self._launcher.poll() is None:
             self._launcher.send_signal(signal.SIGTERM)
-        return self.wait_for_end()
+        return self.wait_for_exit()
 
     def kill_all(self) -> None:
         """Kill all processes, the launcher first: it would restart the others."""
@@ -148,66 +160,66 @@ class ChaosCluster:
         if self._launcher is not None and self._launcher.poll() is None:
             self._launcher.kill()
             self._launcher.wait()
-        for _ in range(_KILL_ROUNDS):
-            left = self.look().processes
+        for _ in range(_KILL_ATTEMPTS):
+            left = self.scan_processes().processes
             if not left:
                 return
             for each in left:
                 self.signal(each, signal.SIGKILL)
-            time.sleep(_KILL_PAUSE_S)
+            time.sleep(_KILL_RETRY_DELAY_S)
         raise OperationError(f"cannot end {', '.join(map(str, left))}")
 
     # The evidence after a failed run
 
     @property
-    def evidence(self) -> Path:
-        """The folder for logs and state after a failed run."""
-        return self.folder / "evidence"
+    def evidence_directory(self) -> Path:
+        """The directory for logs and state after a failed run."""
+        return self.directory / "evidence"
 
     def keep_evidence(self) -> Path:
-        """Copy logs and state from the disk, and return the folder with everything."""
-        shutil.copytree(self.disk.path, self.evidence, ignore=_not_evidence)
-        return self.folder
+        """Copy logs and state from the disk, and return the directory with everything."""
+        shutil.copytree(self.disk.path, self.evidence_directory, ignore=_select_ignored_files)
+        return self.directory
 
-    # Its state
+    # The state of the cluster
 
-    def look(self) -> ProcessSnapshot:
+    def scan_processes(self) -> ProcessSnapshot:
         """Return all processes of the cluster."""
-        return look(self._marks, self.launcher_pid)
+        return scan_processes(self._identity, self.launcher_pid)
 
-    def find(self, role: Target, index: int) -> SeenProcess:
+    def find_process(self, role: FaultTarget, index: int) -> ObservedProcess:
         """Return one process with a role.
 
         Raises:
-            NotPossibleError: no process has this role now.
+            FaultNotPossibleError: no process has this role now.
         """
-        seen = self.look()
-        found = seen.of(role)
-        if role is Target.REGISTRY and not found:
+        snapshot = self.scan_processes()
+        found = snapshot.filter_by_role(role)
+        if role is FaultTarget.REGISTRY and not found:
             # Without etcd, it runs beside the supervisors.
-            found = seen.of(Target.AGENT)
+            found = snapshot.filter_by_role(FaultTarget.AGENT)
         if not found:
-            raise NotPossibleError(f"no {role} runs now")
+            raise FaultNotPossibleError(f"no {role} runs now")
         return found[index % len(found)]
 
-    def ended_jobs(self) -> list[str]:
+    def read_ended_jobs(self) -> list[str]:
         """Return the jobs of members that ended before their members."""
-        file = self.copy.folder / ENDED_JOBS
+        file = self.config_copy.directory / ENDED_JOBS_FILE
         return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
 
-    def status(self) -> TreeView | None:
+    def fetch_status(self) -> TreeView | None:
         """Return the cluster's own answer about its state; None while it does not answer."""
-        directory = self.runtime / self.name
+        directory = self.runtime_root / self.name
         if not runtime_directory.is_running(directory):
             return None
         try:
-            return self._ask(directory)
+            return self._fetch_tree(directory)
         except QuaestorError:
             return None
 
     # Signals
 
-    def signal(self, target: SeenProcess, number: signal.Signals) -> bool:
+    def signal(self, target: ObservedProcess, number: signal.Signals) -> bool:
         """Signal a process, but never a later one with the same pid; return whether the process still ran."""
         watched = processes.watch(ProcessId(pid=target.pid, start_ticks=target.start_ticks))
         if watched is None:
@@ -220,13 +232,13 @@ class ChaosCluster:
             processes.forget(watched)
         return True
 
-    def hold(self, target: SeenProcess) -> bool:
-        """Stop a process, and return whether it has stopped; SIGCONT continues it."""
+    def suspend(self, target: ObservedProcess) -> bool:
+        """Suspend a process with SIGSTOP, and return whether it has stopped; SIGCONT resumes it."""
         if not self.signal(target, signal.SIGSTOP):
             return False
-        give_up_at = time.monotonic() + _HOLD_S
+        give_up_at = time.monotonic() + _SUSPEND_TIMEOUT_S
         while time.monotonic() < give_up_at:
-            if any(each.pid == target.pid and each.is_stopped for each in self.look().processes):
+            if any(each.pid == target.pid and each.is_stopped for each in self.scan_processes().processes):
                 return True
         return False
 
@@ -237,11 +249,11 @@ class ChaosCluster:
                 os.kill(self._launcher.pid, signal.SIGHUP)
 
 
-def _not_evidence(folder: str, names: list[str]) -> set[str]:
+def _select_ignored_files(directory: str, names: list[str]) -> set[str]:
     """Return the files that are no evidence: the cookie, the file that filled the disk, sockets."""
-    paths = {name: Path(folder) / name for name in names}
+    paths = {name: Path(directory) / name for name in names}
     return {
         name
         for name, path in paths.items()
-        if name in {"cookie", FILLER} or not (path.is_dir() or path.is_file()) or path.is_symlink()
+        if name in {"cookie", FILLER_NAME} or not (path.is_dir() or path.is_file()) or path.is_symlink()
     }

@@ -9,20 +9,20 @@ import subprocess
 from pathlib import Path
 from typing import Protocol
 
-from quaestor_actors.chaos.plan import NotPossibleError
+from quaestor_actors.chaos.plan import FaultNotPossibleError
 
 _SIZE = "64m"
 _CLONE_NEWNS = 0x00020000
-"""See unshare(2)."""
+"""The flag for a new mount namespace; see unshare(2)."""
 _MNT_DETACH = 2
-"""See umount2(2)."""
-FILLER = "filler"
+"""The flag for a lazy unmount; see umount2(2)."""
+FILLER_NAME = "filler"
 """Name of the file that fills the disk."""
 _BLOCK = bytes(65536)
 
 
 class Disk(Protocol):
-    """A folder on a disk that can be filled."""
+    """A directory on a disk that can be filled."""
 
     path: Path
 
@@ -30,21 +30,21 @@ class Disk(Protocol):
         """Fill the disk; return a description for people.
 
         Raises:
-            NotPossibleError: this machine does not allow it.
+            FaultNotPossibleError: this machine does not allow it.
         """
 
     def free(self) -> None:
         """Free the space again."""
 
     def remove(self) -> None:
-        """Make the folder an ordinary, writable one."""
+        """Make the directory an ordinary, writable one."""
 
 
 class SmallDisk:
     """A file system in memory, visible only to this process and its descendants."""
 
     def __init__(self, path: Path) -> None:
-        """Mount it; it vanishes with the last of these processes.
+        """Mount the file system; it vanishes with the last process that can see it.
 
         Raises:
             OSError: this user may not mount, or this machine does not allow it.
@@ -64,7 +64,7 @@ class SmallDisk:
 
     def fill(self) -> str:
         """Write one large file."""
-        file = os.open(self._filler, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+        file = os.open(self._filler_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         try:
             while True:
                 os.write(file, _BLOCK)
@@ -77,53 +77,53 @@ class SmallDisk:
 
     def free(self) -> None:
         """Remove the large file."""
-        self._filler.unlink(missing_ok=True)
+        self._filler_path.unlink(missing_ok=True)
 
     def remove(self) -> None:
-        """Unmount it, even if a process uses it."""
+        """Unmount the file system, even if a process uses it."""
         if self._libc.umount2(str(self.path).encode(), _MNT_DETACH) != 0:
             error = ctypes.get_errno()
             raise OSError(error, f"umount {self.path}: {os.strerror(error)}")
 
     @property
-    def _filler(self) -> Path:
-        return self.path / FILLER
+    def _filler_path(self) -> Path:
+        return self.path / FILLER_NAME
 
 
-class LockedDisk:
-    """Folders that can be write-protected, for users who may not mount anything."""
+class WriteProtectedDisk:
+    """Directories that can be write-protected, for users who may not mount anything."""
 
     def __init__(self, path: Path) -> None:
-        """Use a folder."""
+        """Use an existing directory as the disk."""
         self.path = path
 
     def fill(self) -> str:
-        """Write-protect the folders of state and logs.
+        """Write-protect the directories of state and logs.
 
         Raises:
-            NotPossibleError: root can write to them all the same.
+            FaultNotPossibleError: root can write to them all the same.
         """
         if os.geteuid() == 0:
-            raise NotPossibleError("root may not mount a small disk here, and can write to protected directories")
+            raise FaultNotPossibleError("root may not mount a small disk here, and can write to protected directories")
         self._set_mode(0o500)
         return "state and logs cannot be written"
 
     def free(self) -> None:
-        """Make the folders writable again."""
+        """Make the directories writable again."""
         self._set_mode(0o700)
 
     def remove(self) -> None:
-        """Make the folders writable again; nothing else has to be removed."""
+        """Make the directories writable again; nothing else has to be removed."""
         self.free()
 
     def _set_mode(self, mode: int) -> None:
-        for folder in (*self.path.glob("run/*/agents"), *self.path.glob("log/*")):
-            folder.chmod(mode)
+        for directory in (*self.path.glob("run/*/agents"), *self.path.glob("log/*")):
+            directory.chmod(mode)
 
 
 def make_disk(path: Path) -> Disk:
-    """Return the best disk that this user may have, in an empty folder. Call it before starting a thread."""
+    """Return the best disk that this user may have, in an empty directory. Call it before starting a thread."""
     try:
         return SmallDisk(path)
     except OSError:
-        return LockedDisk(path)
+        return WriteProtectedDisk(path)

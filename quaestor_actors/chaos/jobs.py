@@ -13,12 +13,12 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_with_parent
 
-JOBS = 2
+JOB_COUNT = 2
 
 
 def main(file: str) -> None:
     """Run until one of the jobs has ended."""
-    for _ in range(JOBS):
+    for _ in range(JOB_COUNT):
         subprocess.Popen(
             ["/bin/sleep", "infinity"],
             start_new_session=True,

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 
-class NotPossibleError(Exception):
+class FaultNotPossibleError(Exception):
     """This machine does not allow the fault, or its target is missing now. The step skips it and prints the text."""
 
 
@@ -34,15 +34,15 @@ class Fault(StrEnum):
     """The configuration is replaced while the launcher reads it: by a valid, an invalid or a half-written one."""
     CLOCK = "clock"
     """The cluster's wall clock is set forward or back, and a member is killed."""
-    NO_FOLDER = "no-folder"
-    """The runtime folder is removed."""
+    NO_DIRECTORY = "no-folder"
+    """The runtime directory is removed."""
     GARBAGE = "garbage"
     """Random bytes, huge lengths and broken protocols on every port."""
     SLOW_PEERS = "slow-peers"
     """Connections to every port that send nothing, or one byte a second."""
 
 
-class Target(StrEnum):
+class FaultTarget(StrEnum):
     """The role of a process."""
 
     MEMBER = "member"
@@ -57,7 +57,7 @@ class Target(StrEnum):
 
 
 class ConfigVariant(StrEnum):
-    """The new configuration; the values are shown to the user."""
+    """The kinds of configuration that the `config` fault writes; the values are shown to the user."""
 
     VALID = "another one that is valid"
     INVALID = "an invalid one"
@@ -69,17 +69,17 @@ class PlannedFault:
     """One fault of the plan."""
 
     fault: Fault
-    role: Target | None = None
-    """None: the fault does not concern a single process."""
+    role: FaultTarget | None = None
+    """The role of the target process; None if the fault does not concern a single process."""
     index: int = 0
-    """Number of the process with this role, modulo their count; of a configuration, number of the variant."""
-    lasts_s: float = 0.0
-    """Then the fault is undone."""
+    """The index of the target among the processes of its role, modulo their count; or of the config variant."""
+    duration_s: float = 0.0
+    """The seconds after which the fault is undone."""
     seed: int = 0
-    """For random choices while the fault lasts, such as the bytes that it sends."""
+    """The seed for random choices while the fault lasts, such as the bytes that it sends."""
 
     def __str__(self) -> str:
-        """`kill member 3`."""
+        """Return the fault for people, such as `kill member 3`."""
         match self.fault:
             case Fault.CONFIG:
                 target = f": {self.variant}"
@@ -89,85 +89,89 @@ class PlannedFault:
 
     @property
     def variant(self) -> ConfigVariant:
-        """The new configuration."""
+        """The kind of configuration that a `config` fault writes."""
         return tuple(ConfigVariant)[self.index % len(ConfigVariant)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class ChaosStep:
     """Simultaneous faults, after which the cluster must recover."""
 
     number: int
-    """The first is 1."""
-    pause_s: float
-    """Pause before the faults."""
-    actions: tuple[PlannedFault, ...]
+    """The number of the step, starting at 1."""
+    delay_s: float
+    """The seconds to wait before the faults are injected."""
+    planned_faults: tuple[PlannedFault, ...]
 
 
 ALL_FAULTS = tuple(Fault)
 
-_WEIGHTS = {Fault.KILL: 4, Fault.HANG: 2, Fault.TERMINATE: 2}
-"""The other kinds have weight 1, because they take longer."""
-_TARGETS = {
-    Fault.KILL: tuple(Target),
-    Fault.HANG: tuple(Target),
-    Fault.TERMINATE: tuple(Target),
+_FAULT_WEIGHTS = {Fault.KILL: 4, Fault.HANG: 2, Fault.TERMINATE: 2}
+"""The weights with which kinds of faults are chosen. The others have weight 1, as they take longer."""
+_ROLES_BY_FAULT = {
+    Fault.KILL: tuple(FaultTarget),
+    Fault.HANG: tuple(FaultTarget),
+    Fault.TERMINATE: tuple(FaultTarget),
     # Not the launcher, by which the run controls the cluster, and not the members, which are the user's programs.
     Fault.NO_DESCRIPTORS: (
-        Target.ROOT,
-        Target.REGISTRY,
-        Target.BALANCER,
-        Target.AGENT,
-        Target.PROBER,
-        Target.ACTOR_SYSTEM,
+        FaultTarget.ROOT,
+        FaultTarget.REGISTRY,
+        FaultTarget.BALANCER,
+        FaultTarget.AGENT,
+        FaultTarget.PROBER,
+        FaultTarget.ACTOR_SYSTEM,
     ),
-    Fault.STOLEN_PORT: (Target.MEMBER,),
-    Fault.FULL_DISK: (Target.MEMBER, Target.AGENT, Target.REGISTRY, Target.ROOT),
-    Fault.CLOCK: (Target.MEMBER,),
+    Fault.STOLEN_PORT: (FaultTarget.MEMBER,),
+    Fault.FULL_DISK: (FaultTarget.MEMBER, FaultTarget.AGENT, FaultTarget.REGISTRY, FaultTarget.ROOT),
+    Fault.CLOCK: (FaultTarget.MEMBER,),
 }
-_LASTS_S = {Fault.KILL: (0.0, 0.0), Fault.TERMINATE: (0.0, 0.0), Fault.HANG: (0.5, 8.0)}
-_OTHERS_LAST_S = (1.0, 4.0)
-_ONCE_AT_A_TIME = frozenset(
-    {Fault.FULL_DISK, Fault.CONFIG, Fault.CLOCK, Fault.NO_FOLDER, Fault.GARBAGE, Fault.SLOW_PEERS}
+_DURATION_RANGES_S = {Fault.KILL: (0.0, 0.0), Fault.TERMINATE: (0.0, 0.0), Fault.HANG: (0.5, 8.0)}
+_DEFAULT_DURATION_RANGE_S = (1.0, 4.0)
+_EXCLUSIVE_FAULTS = frozenset(
+    {Fault.FULL_DISK, Fault.CONFIG, Fault.CLOCK, Fault.NO_DIRECTORY, Fault.GARBAGE, Fault.SLOW_PEERS}
 )
-_AT_ONCE = ((1, 7), (2, 2), (3, 1))
-"""Number of simultaneous faults, and its weight."""
+_FAULT_COUNT_WEIGHTS = ((1, 7), (2, 2), (3, 1))
+"""The possible numbers of simultaneous faults, each with its weight."""
 _HIGHEST_INDEX = 1000
 
 
-def step(seed: int, number: int, faults: Sequence[Fault] = ALL_FAULTS) -> Step:
+def plan_step(seed: int, number: int, faults: Sequence[Fault] = ALL_FAULTS) -> ChaosStep:
     """Return one step of a plan; it depends only on these arguments."""
-    chance = random.Random(f"{seed}/{number}")  # noqa: S311 - to be repeated
-    counts, weights = zip(*_AT_ONCE, strict=True)
-    count = chance.choices(counts, weights)[0]
-    pause_s = round(chance.choice((0.0, chance.uniform(0.0, 1.0))), 2)
-    return Step(number=number, pause_s=pause_s, actions=_distinct(_action(chance, faults) for _ in range(count)))
-
-
-def steps(seed: int, faults: Sequence[Fault] = ALL_FAULTS, *, first: int = 1) -> Iterator[Step]:
-    """Yield the steps of a plan without end, beginning with number `first`."""
-    number = first
-    while True:
-        yield step(seed, number, faults)
-        number += 1
-
-
-def _action(chance: random.Random, faults: Sequence[Fault]) -> PlannedFault:
-    fault = chance.choices(faults, [_WEIGHTS.get(each, 1) for each in faults])[0]
-    lowest, highest = _LASTS_S.get(fault, _OTHERS_LAST_S)
-    return PlannedFault(
-        fault=fault,
-        role=chance.choice(_TARGETS[fault]) if fault in _TARGETS else None,
-        index=chance.randrange(_HIGHEST_INDEX),
-        lasts_s=round(chance.uniform(lowest, highest), 2),
-        seed=chance.randrange(2**32),
+    rng = random.Random(f"{seed}/{number}")  # noqa: S311 - to be repeated
+    counts, weights = zip(*_FAULT_COUNT_WEIGHTS, strict=True)
+    count = rng.choices(counts, weights)[0]
+    delay_s = round(rng.choice((0.0, rng.uniform(0.0, 1.0))), 2)
+    return ChaosStep(
+        number=number,
+        delay_s=delay_s,
+        planned_faults=_drop_exclusive_duplicates(_choose_fault(rng, faults) for _ in range(count)),
     )
 
 
-def _distinct(actions: Iterator[PlannedFault]) -> tuple[PlannedFault, ...]:
+def generate_steps(seed: int, faults: Sequence[Fault] = ALL_FAULTS, *, first: int = 1) -> Iterator[ChaosStep]:
+    """Yield the steps of a plan without end, beginning with number `first`."""
+    number = first
+    while True:
+        yield plan_step(seed, number, faults)
+        number += 1
+
+
+def _choose_fault(rng: random.Random, faults: Sequence[Fault]) -> PlannedFault:
+    fault = rng.choices(faults, [_FAULT_WEIGHTS.get(each, 1) for each in faults])[0]
+    lowest, highest = _DURATION_RANGES_S.get(fault, _DEFAULT_DURATION_RANGE_S)
+    return PlannedFault(
+        fault=fault,
+        role=rng.choice(_ROLES_BY_FAULT[fault]) if fault in _ROLES_BY_FAULT else None,
+        index=rng.randrange(_HIGHEST_INDEX),
+        duration_s=round(rng.uniform(lowest, highest), 2),
+        seed=rng.randrange(2**32),
+    )
+
+
+def _drop_exclusive_duplicates(actions: Iterator[PlannedFault]) -> tuple[PlannedFault, ...]:
     """Drop a second fault of a kind that cannot happen twice at once: there is one disk and one configuration."""
     chosen: dict[object, PlannedFault] = {}
     for number, action in enumerate(actions):
-        is_single = action.fault in _ONCE_AT_A_TIME
+        is_single = action.fault in _EXCLUSIVE_FAULTS
         chosen.setdefault(action.fault if is_single else number, action)
     return tuple(chosen.values())

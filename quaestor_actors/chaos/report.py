@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 
-from quaestor_actors.chaos.sampling import ENOUGH, Trend, UsageSample
+from quaestor_actors.chaos.sampling import MIN_SAMPLES, UsageSample, UsageTrend
 
 REPORT_VERSION = 1
 
@@ -19,7 +19,7 @@ class StepReport:
 
     number: int
     at_s: float
-    """Since the start of the run."""
+    """The seconds from the start of the run to this step."""
     faults: tuple[str, ...]
     """The kinds of the injected faults."""
     done: tuple[str, ...]
@@ -27,7 +27,7 @@ class StepReport:
     skipped: tuple[str, ...]
     """The faults that were not possible, with the reasons."""
     recovery_s: float | None
-    """From the end of the last fault until the cluster was healthy; None: it never was, or there was no fault."""
+    """The seconds from the last fault's end until the cluster was healthy; None if never, or without a fault."""
 
     def __str__(self) -> str:
         """Return the step's line of the timeline."""
@@ -47,52 +47,52 @@ class RunVerdict:
     steps: tuple[StepReport, ...]
     broken: tuple[str, ...]
     """The failed checks."""
-    trends: tuple[Trend, ...]
+    trends: tuple[UsageTrend, ...]
     asked: int
     answered: int
     interrupted: bool
     evidence: str | None
-    """The folder with logs and state, if a check has failed."""
+    """The directory with logs and state, if a check has failed."""
 
     @property
-    def held(self) -> bool:
+    def has_passed(self) -> bool:
         """Whether the cluster passed all checks."""
         return not self.broken
 
-    def text(self) -> str:
+    def to_text(self) -> str:
         """Return the verdict for people."""
         parts = [
             f"seed {self.seed}: {len(self.steps)} steps in {self.seconds:.0f} s"
             + (", interrupted" if self.interrupted else ""),
-            _faults(self.steps),
-            _trends(self.trends),
+            _format_fault_table(self.steps),
+            _format_trend_table(self.trends),
             f"clients asked {self.asked} times, and got {self.answered} answers",
-            self._conclusion(),
+            self._format_conclusion(),
         ]
         return "\n\n".join(part for part in parts if part)
 
-    def _conclusion(self) -> str:
-        if self.held:
+    def _format_conclusion(self) -> str:
+        if self.has_passed:
             return "HELD"
         lines = ["BROKEN", *(f"  {each}" for each in self.broken), f"repeat it with: {self.command}"]
         if self.evidence is not None:
             lines.append(f"logs and state: {self.evidence}")
         return "\n".join(lines)
 
-    def json(self) -> str:
+    def to_json(self) -> str:
         """Return the verdict as JSON."""
-        document = {"version": REPORT_VERSION, "held": self.held, **asdict(self)}
+        document = {"version": REPORT_VERSION, "held": self.has_passed, **asdict(self)}
         return json.dumps(document, indent=2)
 
 
-def aligned(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
+def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
     """Return a table of left-aligned columns; the last cell of a line has no padding."""
     lines = [header, *rows]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     return ["  ".join(map(str.ljust, line, widths)).rstrip() for line in lines]
 
 
-def _faults(steps: Sequence[StepReport]) -> str:
+def _format_fault_table(steps: Sequence[StepReport]) -> str:
     times: dict[str, list[float]] = defaultdict(list)
     counts: dict[str, int] = defaultdict(int)
     for step in steps:
@@ -109,25 +109,25 @@ def _faults(steps: Sequence[StepReport]) -> str:
         )
         for fault, count in sorted(counts.items())
     ]
-    return "\n".join(aligned(("FAULT", "COUNT", "RECOVERY", "LONGEST"), rows)) if rows else ""
+    return "\n".join(align_columns(("FAULT", "COUNT", "RECOVERY", "LONGEST"), rows)) if rows else ""
 
 
-def _trends(trends: Sequence[Trend]) -> str:
+def _format_trend_table(trends: Sequence[UsageTrend]) -> str:
     if not trends:
         return ""
     rows = [
         (
             each.who,
-            _triple(each, lambda sample: str(sample.descriptors)),
-            _triple(each, lambda sample: f"{sample.memory_mb:.0f}"),
+            _format_first_last_highest(each, lambda sample: str(sample.descriptors)),
+            _format_first_last_highest(each, lambda sample: f"{sample.memory_mb:.0f}"),
             str(each.samples),
-            (each.growth and "GROWS") or ("flat" if each.samples >= ENOUGH else "too few samples"),
+            (each.growth and "GROWS") or ("flat" if each.samples >= MIN_SAMPLES else "too few samples"),
         )
         for each in trends
     ]
     head = ("PROCESS", "DESCRIPTORS", "MEMORY MB", "SAMPLES", "")
-    return "\n".join(("first/last/highest of each kind of process", *aligned(head, rows)))
+    return "\n".join(("first/last/highest of each kind of process", *align_columns(head, rows)))
 
 
-def _triple(trend: Trend, show: Callable[[UsageSample], str]) -> str:
+def _format_first_last_highest(trend: UsageTrend, show: Callable[[UsageSample], str]) -> str:
     return "/".join(show(each) for each in (trend.first, trend.last, trend.highest))

@@ -8,28 +8,31 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
-from quaestor_actors.chaos.checks import ANSWER_WITHIN_S, services_of, why_unhealthy
-from quaestor_actors.chaos.client import Client
+from quaestor_actors.chaos.checks import MAX_ANSWER_GAP_S, explain_unhealthy_cluster, list_services
+from quaestor_actors.chaos.client import DiscoveryClient
 from quaestor_actors.chaos.cluster import ChaosCluster
-from quaestor_actors.chaos.faults import InjectedFault, inject
-from quaestor_actors.chaos.plan import Fault, NotPossibleError, PlannedFault, Step, Target
+from quaestor_actors.chaos.faults import InjectedFault, inject_fault
+from quaestor_actors.chaos.plan import ChaosStep, Fault, FaultNotPossibleError, FaultTarget, PlannedFault
 from quaestor_actors.chaos.processes import ProcessSnapshot
 from quaestor_actors.chaos.report import StepReport
-from quaestor_actors.chaos.sampling import Sampling, Trend
-from quaestor_actors.chaos.watcher import Watcher
+from quaestor_actors.chaos.sampling import UsageTrend, UsageTrendSampler
+from quaestor_actors.chaos.watcher import InvariantWatcher
 
-START_S = 60.0
-RECOVERY_S = 45.0
-"""The cluster must recover from a step within this time. On a busy machine a hung member needs most of it: the agent
-notices it, asks it to end, kills it, and starts it again."""
-EXPECTED_S = 20.0
-LEFT_S = 5.0
-_POLL_S = 0.1
+START_TIMEOUT_S = 60.0
+RECOVERY_TIMEOUT_S = 45.0
+"""The seconds within which the cluster must recover from a step.
 
-Say = Callable[[str], None]
+On a busy machine a hung member needs most of them: the agent notices it, sends it the stop signal, kills it, and starts
+it again.
+"""
+EXPECTATION_TIMEOUT_S = 20.0
+LEFTOVER_TIMEOUT_S = 5.0
+_POLL_INTERVAL_S = 0.1
+
+LinePrinter = Callable[[str], None]
 
 
-class BrokenError(Exception):
+class CheckFailedError(Exception):
     """A check has failed; the text says which."""
 
 
@@ -39,14 +42,16 @@ class RunResult:
 
     seconds: float
     steps: tuple[StepReport, ...]
-    broken: tuple[str, ...]
-    trends: tuple[Trend, ...]
-    asked: int
-    answered: int
-    interrupted: bool
+    failed_checks: tuple[str, ...]
+    trends: tuple[UsageTrend, ...]
+    request_count: int
+    answer_count: int
+    was_interrupted: bool
 
 
-def run(cluster: ChaosCluster, plan: Iterable[Step], *, seconds: float | None, say: Say) -> RunResult:
+def run_chaos_plan(
+    cluster: ChaosCluster, plan: Iterable[ChaosStep], *, seconds: float | None, print_line: LinePrinter
+) -> RunResult:
     """Carry out a plan until its end, the end of the time, or a failed check; then stop the cluster.
 
     Ctrl+C and SIGTERM end it in order. Call it from the main thread.
@@ -54,18 +59,18 @@ def run(cluster: ChaosCluster, plan: Iterable[Step], *, seconds: float | None, s
     Args:
         cluster: a cluster that does not run yet.
         plan: the steps.
-        seconds: no further step begins when the cluster has been under test so long, without its start; None: the
+        seconds: no further step begins when the cluster has been under test this long, without its start; None: the
             plan is carried out to its end.
-        say: called with each line of the timeline.
+        print_line: called with each line of the timeline.
     """
-    balancer = cluster.copy.spec.balancer
-    watcher = Watcher(cluster, response_timeout_s=balancer.response_timeout_s if balancer else 0.0)
-    services = services_of(cluster.copy.spec)
+    balancer = cluster.config_copy.spec.balancer
+    watcher = InvariantWatcher(cluster, response_timeout_s=balancer.response_timeout_s if balancer else 0.0)
+    services = list_services(cluster.config_copy.spec)
     can_ask = balancer is not None and balancer.certificate is None and services
-    client = Client(balancer, services, watcher.add_answer) if balancer is not None and can_ask else None
+    client = DiscoveryClient(balancer, services, watcher.add_answer) if balancer is not None and can_ask else None
     try:
         with treat_sigterm_as_ctrl_c():
-            return _ChaosRun(cluster, watcher, client, say).go(plan, seconds)
+            return _ChaosRun(cluster, watcher, client, print_line).execute(plan, seconds)
     finally:
         if client is not None:
             client.close()
@@ -73,149 +78,155 @@ def run(cluster: ChaosCluster, plan: Iterable[Step], *, seconds: float | None, s
 
 
 class _ChaosRun:
-    def __init__(self, cluster: ChaosCluster, watcher: Watcher, client: Client | None, say: Say) -> None:
+    def __init__(
+        self, cluster: ChaosCluster, watcher: InvariantWatcher, client: DiscoveryClient | None, print_line: LinePrinter
+    ) -> None:
         self._cluster = cluster
         self._watcher = watcher
         self._client = client
-        self._tell = say
-        self._began = time.monotonic()
-        self._sampling = Sampling()
-        self._steps: list[StepReport] = []
-        self._active: list[InjectedFault] = []
+        self._print_line = print_line
+        self._started_at = time.monotonic()
+        self._sampler = UsageTrendSampler()
+        self._step_reports: list[StepReport] = []
+        self._active_faults: list[InjectedFault] = []
 
-    def go(self, plan: Iterable[Step], seconds: float | None) -> RunResult:
+    def execute(self, plan: Iterable[ChaosStep], seconds: float | None) -> RunResult:
         broken: list[str] = []
         interrupted = False
         try:
-            self._start()
-            served_s = self._seconds()
+            self._start_cluster()
+            served_s = self._measure_elapsed_s()
             for step in plan:
-                self._step(step)
-                if seconds is not None and self._seconds() >= served_s + seconds:
+                self._run_step(step)
+                if seconds is not None and self._measure_elapsed_s() >= served_s + seconds:
                     break
         except KeyboardInterrupt:
             interrupted = True
-            self._say("interrupted")
-        except BrokenError as error:
+            self._print_timeline_entry("interrupted")
+        except CheckFailedError as error:
             broken.append(str(error))
-            self._say(f"BROKEN: {error}")
-        self._undo_faults()
-        asked, answered = (self._client.asked, self._client.answered) if self._client else (0, 0)
-        broken += [each for each in [*self._end(), *self._watcher.broken()] if each not in broken]
-        trends = tuple(self._sampling.trends())
+            self._print_timeline_entry(f"BROKEN: {error}")
+        self._undo_all_faults()
+        asked, answered = (self._client.request_count, self._client.answer_count) if self._client else (0, 0)
+        broken += [each for each in [*self._stop_cluster(), *self._watcher.list_violations()] if each not in broken]
+        trends = tuple(self._sampler.compute_trends())
         broken += [each.growth for each in trends if each.growth is not None]
         return RunResult(
-            seconds=self._seconds(),
-            steps=tuple(self._steps),
-            broken=tuple(broken),
+            seconds=self._measure_elapsed_s(),
+            steps=tuple(self._step_reports),
+            failed_checks=tuple(broken),
             trends=trends,
-            asked=asked,
-            answered=answered,
-            interrupted=interrupted,
+            request_count=asked,
+            answer_count=answered,
+            was_interrupted=interrupted,
         )
 
-    def _seconds(self) -> float:
-        return time.monotonic() - self._began
+    def _measure_elapsed_s(self) -> float:
+        return time.monotonic() - self._started_at
 
-    def _say(self, text: str) -> None:
-        self._tell(f"{self._seconds():7.1f} s  {text}")
+    def _print_timeline_entry(self, text: str) -> None:
+        self._print_line(f"{self._measure_elapsed_s():7.1f} s  {text}")
 
     # One step
 
-    def _start(self) -> None:
+    def _start_cluster(self) -> None:
         self._watcher.pause_answer_checks()
         self._cluster.launch()
-        took = self._wait_until_healthy(START_S)
+        took = self._wait_until_healthy(START_TIMEOUT_S)
         if self._client is not None:
-            self._client.count_from_now()
-        members = sum(each.role in {Target.MEMBER, Target.ETCD} for each in self._cluster.look().processes)
-        self._say(f"{self._cluster.name} serves after {took:.1f} s: {members} members")
+            self._client.reset_counters()
+        members = sum(
+            each.role in {FaultTarget.MEMBER, FaultTarget.ETCD} for each in self._cluster.scan_processes().processes
+        )
+        self._print_timeline_entry(f"{self._cluster.name} serves after {took:.1f} s: {members} members")
 
-    def _step(self, step: Step) -> None:
-        self._rest(step.pause_s)
-        at_s, before = self._seconds(), self._cluster.look()
-        done, skipped = self._inject(step)
+    def _run_step(self, step: ChaosStep) -> None:
+        self._sleep(step.delay_s)
+        at_s, before = self._measure_elapsed_s(), self._cluster.scan_processes()
+        done, skipped = self._inject_faults(step)
         ends_launcher = any(_ends_launcher(action) for action in done)
-        is_alone = len(step.actions) == 1
-        faults = tuple(self._active)
+        is_alone = len(step.planned_faults) == 1
+        faults = tuple(self._active_faults)
         recovery_s = None
         try:
-            self._undo_in_time(is_alone=is_alone)
+            self._undo_faults_when_due(is_alone=is_alone)
             if done:
-                recovery_s = self._wait_until_healthy(RECOVERY_S, ends_launcher=ends_launcher)
+                recovery_s = self._wait_until_healthy(RECOVERY_TIMEOUT_S, ends_launcher=ends_launcher)
         finally:
             report = StepReport(
                 number=step.number,
                 at_s=at_s,
                 faults=tuple(str(action.fault) for action in done),
-                done=tuple(each.what for each in faults),
+                done=tuple(each.description for each in faults),
                 skipped=tuple(skipped),
                 recovery_s=recovery_s,
             )
-            self._steps.append(report)
-            self._say(str(report))
-        self._check(faults, before, is_alone=is_alone)
+            self._step_reports.append(report)
+            self._print_timeline_entry(str(report))
+        self._check_after_step(faults, before, is_alone=is_alone)
 
-    def _inject(self, step: Step) -> tuple[list[PlannedFault], list[str]]:
-        self._active = []
+    def _inject_faults(self, step: ChaosStep) -> tuple[list[PlannedFault], list[str]]:
+        self._active_faults = []
         done: list[PlannedFault] = []
         skipped: list[str] = []
         # Whether the faults prevent answers is known only after the injection.
         self._watcher.pause_answer_checks()
         if self._client is not None:
-            self._client.restart_gap()
-        for action in step.actions:
+            self._client.reset_gap()
+        for action in step.planned_faults:
             try:
-                self._active.append(inject(self._cluster, action))
+                self._active_faults.append(inject_fault(self._cluster, action))
                 done.append(action)
-            except NotPossibleError as error:
+            except FaultNotPossibleError as error:
                 skipped.append(f"{action}: {error}")
-        if not any(fault.blocks_answers for fault in self._active):
+        if not any(fault.blocks_answers for fault in self._active_faults):
             self._watcher.resume_answer_checks()
         return done, skipped
 
-    def _undo_in_time(self, *, is_alone: bool) -> None:
+    def _undo_faults_when_due(self, *, is_alone: bool) -> None:
         """Undo each fault when its time is over."""
         begun = time.monotonic()
-        for fault in sorted(self._active, key=lambda each: each.lasts_s):
-            if is_alone and fault.expects is not None:
+        for fault in sorted(self._active_faults, key=lambda each: each.duration_s):
+            if is_alone and fault.expectation is not None:
                 self._await_expectation(fault)
-            self._rest(begun + fault.lasts_s - time.monotonic())
+            self._sleep(begun + fault.duration_s - time.monotonic())
             if fault.undo is not None:
                 fault.undo()
-            self._active.remove(fault)
+            self._active_faults.remove(fault)
 
     def _await_expectation(self, fault: InjectedFault) -> None:
-        expected = fault.expects
-        give_up_at = time.monotonic() + EXPECTED_S
+        expected = fault.expectation
+        give_up_at = time.monotonic() + EXPECTATION_TIMEOUT_S
         while expected is not None:
-            tree = self._cluster.status()
+            tree = self._cluster.fetch_status()
             if tree is not None and expected.is_met(tree):
                 return
             if time.monotonic() > give_up_at:
-                raise BrokenError(f"{fault.what}: waited {EXPECTED_S:g} s in vain for {expected.what}")
-            self._rest(_POLL_S)
+                raise CheckFailedError(
+                    f"{fault.description}: waited {EXPECTATION_TIMEOUT_S:g} s in vain for {expected.description}"
+                )
+            self._sleep(_POLL_INTERVAL_S)
 
-    def _undo_faults(self) -> None:
-        for fault in self._active:
+    def _undo_all_faults(self) -> None:
+        for fault in self._active_faults:
             if fault.undo is not None:
                 fault.undo()
-        self._active = []
+        self._active_faults = []
         # An interrupted injection may have filled the disk.
         self._cluster.disk.free()
 
-    def _check(self, faults: tuple[InjectedFault, ...], before: ProcessSnapshot, *, is_alone: bool) -> None:
+    def _check_after_step(self, faults: tuple[InjectedFault, ...], before: ProcessSnapshot, *, is_alone: bool) -> None:
         self._raise_violations()
         if self._client is not None and not any(each.blocks_answers for each in faults):
-            gap_s = self._client.longest_gap_s()
-            if gap_s > ANSWER_WITHIN_S:
-                raise BrokenError(
+            gap_s = self._client.measure_longest_gap_s()
+            if gap_s > MAX_ANSWER_GAP_S:
+                raise CheckFailedError(
                     f"clients were without an answer for {gap_s:.1f} s, though no fault concerned the balancer"
                 )
         if is_alone and any(each.touches_no_member for each in faults):
-            _expect_same_members(before, self._cluster.look())
+            _expect_same_members(before, self._cluster.scan_processes())
         self._watcher.resume_answer_checks()
-        self._sampling.take(self._cluster.look())
+        self._sampler.take_samples(self._cluster.scan_processes())
 
     # Recovery
 
@@ -225,65 +236,69 @@ class _ChaosRun:
         while True:
             ends_launcher = not self._relaunch_if_ended(expected=ends_launcher) and ends_launcher
             self._raise_violations()
-            tree = self._cluster.status()
-            answers = None if self._client is None else self._client.latest(since=begun)
+            tree = self._cluster.fetch_status()
+            answers = None if self._client is None else self._client.get_latest_ports(since=begun)
             waits = "the launcher has not ended, though it got a signal" if ends_launcher else None
-            why = waits or why_unhealthy(self._cluster.copy.spec, tree, self._cluster.look(), answers)
+            why = waits or explain_unhealthy_cluster(
+                self._cluster.config_copy.spec, tree, self._cluster.scan_processes(), answers
+            )
             if why is None:
                 return time.monotonic() - begun
             if time.monotonic() - begun > timeout_s:
-                raise BrokenError(f"not healthy after {timeout_s:g} s: {why}")
-            self._rest(_POLL_S)
+                raise CheckFailedError(f"not healthy after {timeout_s:g} s: {why}")
+            self._sleep(_POLL_INTERVAL_S)
 
     def _relaunch_if_ended(self, *, expected: bool) -> bool:
         """Launch the cluster again if its launcher has ended; return whether it had."""
-        code = self._cluster.ended_with()
+        code = self._cluster.poll_exit_code()
         if code is None:
             return False
         if not expected:
-            raise BrokenError(f"the launcher exited with {code}, though no fault should have ended it")
+            raise CheckFailedError(f"the launcher exited with {code}, though no fault should have ended it")
         if code not in {0, -signal.SIGKILL}:
-            raise BrokenError(f"the launcher exited with {code}")
+            raise CheckFailedError(f"the launcher exited with {code}")
         self._cluster.launch()
         return True
 
     def _raise_violations(self) -> None:
-        if wrong := [*self._watcher.broken(), *self._cluster.ended_jobs()]:
-            raise BrokenError(wrong[0])
-        if self._client is not None and not self._client.is_asking():
-            raise BrokenError("the client has crashed, see above")
+        if wrong := [*self._watcher.list_violations(), *self._cluster.read_ended_jobs()]:
+            raise CheckFailedError(wrong[0])
+        if self._client is not None and not self._client.is_running():
+            raise CheckFailedError("the client has crashed, see above")
 
-    def _rest(self, seconds: float) -> None:
+    def _sleep(self, seconds: float) -> None:
         if seconds > 0:
             time.sleep(seconds)
 
     # The end
 
-    def _end(self) -> list[str]:
+    def _stop_cluster(self) -> list[str]:
         """Stop the cluster, and return the violations at its end."""
         self._watcher.pause_answer_checks()
-        if self._cluster.ended_with() is not None:
+        if self._cluster.poll_exit_code() is not None:
             # That was reported before.
             return []
         broken = []
         code = self._cluster.stop()
         if code != 0:
             broken.append("the launcher did not stop" if code is None else f"the launcher stopped with {code}")
-        give_up_at = time.monotonic() + LEFT_S
-        while left := self._cluster.look().processes:
+        give_up_at = time.monotonic() + LEFTOVER_TIMEOUT_S
+        while left := self._cluster.scan_processes().processes:
             if time.monotonic() > give_up_at:
                 broken.append(f"left behind: {', '.join(map(str, left))}")
                 break
-            self._rest(_POLL_S)
+            self._sleep(_POLL_INTERVAL_S)
         return broken
 
 
 def _expect_same_members(before: ProcessSnapshot, after: ProcessSnapshot) -> None:
-    roles = (Target.MEMBER, Target.ETCD)
-    was, now = ({each.name: each.pid for role in roles for each in seen.of(role)} for seen in (before, after))
+    roles = (FaultTarget.MEMBER, FaultTarget.ETCD)
+    was, now = (
+        {each.name: each.pid for role in roles for each in seen.filter_by_role(role)} for seen in (before, after)
+    )
     if changed := sorted(name for name in was.keys() | now.keys() if was.get(name) != now.get(name)):
-        raise BrokenError(f"{', '.join(changed)} must keep the same process, but did not")
+        raise CheckFailedError(f"{', '.join(changed)} must keep the same process, but did not")
 
 
 def _ends_launcher(action: PlannedFault) -> bool:
-    return action.role is Target.LAUNCHER and action.fault in {Fault.KILL, Fault.TERMINATE}
+    return action.role is FaultTarget.LAUNCHER and action.fault in {Fault.KILL, Fault.TERMINATE}

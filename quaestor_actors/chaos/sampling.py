@@ -9,17 +9,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from quaestor_actors.adapters.members.processes import rss_bytes
-from quaestor_actors.chaos.plan import Target
-from quaestor_actors.chaos.processes import ProcessSnapshot, SeenProcess
+from quaestor_actors.chaos.plan import FaultTarget
+from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
 
-ENOUGH = 12
-"""Fewer samples do not show growth."""
-DESCRIPTORS = 8
-"""More additional descriptors than this are growth; connections come and go."""
-MEMORY_MB = 8.0
-MEMORY_PART = 0.2
-"""More additional memory than both limits is growth; allocators keep memory that they once needed."""
-_PART_AT_EACH_END = 4
+MIN_SAMPLES = 12
+"""The number of samples that is needed to detect growth."""
+MAX_DESCRIPTOR_GROWTH = 8
+"""The number of additional descriptors that does not count as growth yet; connections come and go."""
+MAX_MEMORY_GROWTH_MB = 8.0
+MAX_MEMORY_GROWTH_SHARE = 0.2
+"""The share by which memory may grow. Growth must exceed both limits, as allocators keep freed memory."""
+_QUARTERS = 4
 _BYTES_PER_MB = 1e6
 
 
@@ -29,11 +29,11 @@ class UsageSample:
 
     descriptors: int
     memory_mb: float
-    """Resident, shared pages included."""
+    """The resident memory, including shared pages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trend:
+class UsageTrend:
     """Descriptors and memory of one kind of process during a run."""
 
     who: str
@@ -45,62 +45,62 @@ class Trend:
     """A sentence about the growth; None if nothing has grown, or there are too few samples."""
 
 
-class Sampling:
-    """Samples of all kinds of processes; take them while the cluster is healthy, so that they are comparable."""
+class UsageTrendSampler:
+    """Collects samples of each kind of process. Take them while the cluster is healthy, to be comparable."""
 
     def __init__(self) -> None:
         """Begin without samples."""
         self._series: dict[str, list[UsageSample]] = defaultdict(list)
 
-    def take(self, snapshot: ProcessSnapshot) -> None:
+    def take_samples(self, snapshot: ProcessSnapshot) -> None:
         """Take one sample of every kind of process."""
         measured: dict[str, list[UsageSample]] = defaultdict(list)
         for seen in snapshot.processes:
-            if seen.role is not None and (sample := _measure(seen.pid)) is not None:
-                measured[_kind(seen)].append(sample)
+            if seen.role is not None and (sample := _measure_process(seen.pid)) is not None:
+                measured[_classify_process(seen)].append(sample)
         for who, samples in measured.items():
-            self._series[who].append(_highest(samples))
+            self._series[who].append(_find_peak_usage(samples))
 
-    def trends(self) -> list[Trend]:
+    def compute_trends(self) -> list[UsageTrend]:
         """Return the trend of each kind of process."""
-        return [trend(who, series) for who, series in sorted(self._series.items())]
+        return [compute_trend(who, series) for who, series in sorted(self._series.items())]
 
 
-def trend(who: str, series: Sequence[UsageSample]) -> Trend:
+def compute_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
     """Return the trend of one kind of process: the last quarter's median is compared with the first one's maximum."""
-    return Trend(
+    return UsageTrend(
         who=who,
         first=series[0],
         last=series[-1],
-        highest=_highest(series),
+        highest=_find_peak_usage(series),
         samples=len(series),
-        growth=_growth(who, series) if len(series) >= ENOUGH else None,
+        growth=_describe_growth(who, series) if len(series) >= MIN_SAMPLES else None,
     )
 
 
-def _growth(who: str, series: Sequence[UsageSample]) -> str | None:
-    quarter = len(series) // _PART_AT_EACH_END
-    before, after = _highest(series[:quarter]), series[-quarter:]
+def _describe_growth(who: str, series: Sequence[UsageSample]) -> str | None:
+    quarter = len(series) // _QUARTERS
+    before, after = _find_peak_usage(series[:quarter]), series[-quarter:]
     descriptors = statistics.median(each.descriptors for each in after)
     memory_mb = statistics.median(each.memory_mb for each in after)
-    if descriptors > before.descriptors + DESCRIPTORS:
+    if descriptors > before.descriptors + MAX_DESCRIPTOR_GROWTH:
         return f"{who} has {descriptors:g} descriptors, after at most {before.descriptors} at the beginning"
-    if memory_mb > before.memory_mb + max(MEMORY_MB, MEMORY_PART * before.memory_mb):
+    if memory_mb > before.memory_mb + max(MAX_MEMORY_GROWTH_MB, MAX_MEMORY_GROWTH_SHARE * before.memory_mb):
         return f"{who} has {memory_mb:.1f} MB, after at most {before.memory_mb:.1f} MB at the beginning"
     return None
 
 
-def _highest(series: Sequence[UsageSample]) -> UsageSample:
+def _find_peak_usage(series: Sequence[UsageSample]) -> UsageSample:
     return UsageSample(
         descriptors=max(each.descriptors for each in series), memory_mb=max(each.memory_mb for each in series)
     )
 
 
-def _kind(seen: SeenProcess) -> str:
-    return seen.name.rpartition("/")[0] if seen.role in {Target.MEMBER, Target.ETCD} else seen.name
+def _classify_process(seen: ObservedProcess) -> str:
+    return seen.name.rpartition("/")[0] if seen.role in {FaultTarget.MEMBER, FaultTarget.ETCD} else seen.name
 
 
-def _measure(pid: int) -> UsageSample | None:
+def _measure_process(pid: int) -> UsageSample | None:
     try:
         descriptors = len(os.listdir(f"/proc/{pid}/fd"))  # noqa: PTH208 - names are enough
     except (FileNotFoundError, ProcessLookupError, PermissionError):

@@ -6,60 +6,60 @@ import math
 import threading
 import time
 
-from quaestor_actors.chaos.checks import ClientAnswer, Staleness, duplicates
+from quaestor_actors.chaos.checks import ClientAnswer, StaleAnswerChecker, describe_duplicate_members
 from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.processes import ProcessSnapshot
 
-_EVERY_S = 0.1
+_POLL_INTERVAL_S = 0.1
 
 
-class Watcher:
+class InvariantWatcher:
     """A thread that checks every answer, and looks for members with several processes."""
 
     def __init__(self, cluster: ChaosCluster, *, response_timeout_s: float) -> None:
-        """Begin to check."""
+        """Start the thread that does the checks."""
         self._cluster = cluster
-        self._staleness = Staleness(response_timeout_s=response_timeout_s)
+        self._stale_answer_checker = StaleAnswerChecker(response_timeout_s=response_timeout_s)
         self._lock = threading.Lock()
-        self._broken: list[str] = []
-        self._before: ProcessSnapshot | None = None
-        self._over = threading.Event()
+        self._violations: list[str] = []
+        self._previous_snapshot: ProcessSnapshot | None = None
+        self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._run, name="watcher")
         self._thread.start()
 
     def close(self) -> None:
         """Stop checking."""
-        self._over.set()
+        self._stop_event.set()
         self._thread.join()
 
     def add_answer(self, answer: ClientAnswer) -> None:
         """Add an answer that a client got."""
         with self._lock:
-            self._staleness.add_answer(answer)
+            self._stale_answer_checker.add_answer(answer)
 
     def pause_answer_checks(self) -> None:
         """Judge no answers until `resume_answer_checks`, as a fault may prevent correct ones."""
         with self._lock:
-            self._staleness.judged_since = math.inf
+            self._stale_answer_checker.checks_valid_since = math.inf
 
     def resume_answer_checks(self) -> None:
         """Judge answers again; earlier deaths count from now."""
         with self._lock:
-            if self._staleness.judged_since == math.inf:
-                self._staleness.judged_since = time.monotonic()
+            if self._stale_answer_checker.checks_valid_since == math.inf:
+                self._stale_answer_checker.checks_valid_since = time.monotonic()
 
-    def broken(self) -> list[str]:
+    def list_violations(self) -> list[str]:
         """Return all violations so far."""
-        crashed = [] if self._over.is_set() or self._thread.is_alive() else ["the checks have crashed, see above"]
+        crashed = [] if self._stop_event.is_set() or self._thread.is_alive() else ["the checks have crashed, see above"]
         with self._lock:
-            return [*self._broken, *crashed]
+            return [*self._violations, *crashed]
 
     def _run(self) -> None:
-        while not self._over.wait(_EVERY_S):
-            snapshot = self._cluster.look()
+        while not self._stop_event.wait(_POLL_INTERVAL_S):
+            snapshot = self._cluster.scan_processes()
             with self._lock:
-                wrong = self._staleness.add_snapshot(snapshot)
-                if self._before is not None:
-                    wrong += duplicates(self._before, snapshot)
-                self._broken += [each for each in wrong if each not in self._broken]
-            self._before = snapshot
+                new_violations = self._stale_answer_checker.add_snapshot(snapshot)
+                if self._previous_snapshot is not None:
+                    new_violations += describe_duplicate_members(self._previous_snapshot, snapshot)
+                self._violations += [each for each in new_violations if each not in self._violations]
+            self._previous_snapshot = snapshot

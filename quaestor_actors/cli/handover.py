@@ -16,38 +16,45 @@ import time
 
 from quaestor_actors.util import system_calls
 
-VERBS = frozenset(
+HANDOVER_COMMANDS = frozenset(
     {
         *("api", "drain", "events", "explain", "history", "hosts", "logs", "restart", "scale", "start", "status"),
         *("stop", "tree", "xds"),
     }
 )
-"""Commands that end soon, and ask nothing."""
-OTHER_WORDS = frozenset({"describe", "ls", "ps", "tail"})
-"""Words of other tools for some of them."""
-_ENDLESS = "fFwW"
-"""Letters of the options with which a command goes on until Ctrl+C."""
+"""The commands that a launcher can run: they finish soon, and never prompt the user."""
+COMMAND_ALIASES = frozenset({"describe", "ls", "ps", "tail"})
+"""The names that other tools use for some of these commands."""
+_ENDLESS_OPTION_CHARS = "fFwW"
+"""The first characters of the options with which a command continues until Ctrl+C."""
 
-SWITCH, OFF = "QUAESTOR_HANDOVER", "off"
-"""With this value of the variable, each command runs in its own process, and a launcher takes none."""
+HANDOVER_VARIABLE, HANDOVER_OFF = "QUAESTOR_HANDOVER", "off"
+"""The variable and the value with which each command runs in its own process, and a launcher accepts none."""
 SOCKET_NAME = "commands.sock"
 
-PATIENCE_S = 0.1
+MIN_TIMEOUT_S = 0.1
 """How long a launcher may take until the command can begin. It needs 5 ms."""
-_SLOWNESS = 2.0
-"""On a busy machine it may take so many times as long as this process has taken to start, but never `LONGEST_S`."""
-LONGEST_S = 1.0
-READY = b"ready"
-"""With the pid of the process in which the command can begin."""
-GO = b"go"
+_TIMEOUT_FACTOR = 2.0
+"""On a busy machine, the timeout as a multiple of this process's start-up time.
+
+The timeout never exceeds `MAX_TIMEOUT_S`.
+"""
+MAX_TIMEOUT_S = 1.0
+READY_MESSAGE = b"ready"
+"""The launcher's answer, followed by the pid of the process in which the command can begin."""
+GO_MESSAGE = b"go"
 """The confirmation that the client still waits. Without it the command does not begin, so it is never run twice."""
-MAX_BYTES = 200_000
-"""Of a request; an environment may be larger."""
+MAX_REQUEST_BYTES = 200_000
+"""The maximum size of a request. An environment may be larger."""
 
 
-def is_worthwhile(arguments: list[str]) -> bool:
+def can_hand_over(arguments: list[str]) -> bool:
     """Return whether a command is one that a launcher can run like this process."""
-    if not arguments or arguments[0] not in VERBS | OTHER_WORDS or os.environ.get(SWITCH) == OFF:
+    if (
+        not arguments
+        or arguments[0] not in HANDOVER_COMMANDS | COMMAND_ALIASES
+        or os.environ.get(HANDOVER_VARIABLE) == HANDOVER_OFF
+    ):
         return False
     if any(_may_be_endless(each) for each in arguments[1:]):
         return False
@@ -60,80 +67,80 @@ def is_worthwhile(arguments: list[str]) -> bool:
 
 
 def _may_be_endless(argument: str) -> bool:
-    """Return whether an argument may be --follow or --watch, alone or among other letters (`-fn5`)."""
+    """Return whether an argument may be --follow or --watch, alone or among other short options (`-fn5`)."""
     if argument.startswith("--"):
-        return argument[2:3] in _ENDLESS
-    return argument.startswith("-") and any(letter in argument for letter in _ENDLESS)
+        return argument[2:3] in _ENDLESS_OPTION_CHARS
+    return argument.startswith("-") and any(char in argument for char in _ENDLESS_OPTION_CHARS)
 
 
 def hand_over(arguments: list[str]) -> int | None:
-    """Have a launcher run a command with the terminal, folder and environment of this process.
+    """Have a launcher run a command with the terminal, directory and environment of this process.
 
     Returns:
         The exit code of the command; None: no launcher has begun it, and none will.
     """
-    connection = _connected()
+    connection = _connect_to_launcher()
     if connection is None:
         return None
     try:
-        _send(connection, arguments)
+        _send_request(connection, arguments)
         # The launcher prepares the command meanwhile.
         import signal
 
         answer, _, pid = connection.recv(64).partition(b" ")
-        _tie_signals(system_calls.pidfd_open(int(pid if answer == READY else b"")))
+        _forward_signals(system_calls.pidfd_open(int(pid if answer == READY_MESSAGE else b"")))
     except (OSError, ValueError):
         connection.close()
         return None
     connection.settimeout(None)
     try:
-        _confirm(connection)
-        ended = int(connection.recv(64))
+        _confirm_request(connection)
+        exit_code = int(connection.recv(64))
     except (OSError, ValueError):
         os.write(2, b"quaestor: the process that ran this command was killed, and its outcome is not known\n")
         return 1
-    if ended < 0:
+    if exit_code < 0:
         # A signal has ended the command, and ends this process, too.
-        if ended != -signal.SIGKILL:
-            signal.signal(-ended, signal.SIG_DFL)
-        os.kill(os.getpid(), -ended)
-    return ended
+        if exit_code != -signal.SIGKILL:
+            signal.signal(-exit_code, signal.SIG_DFL)
+        os.kill(os.getpid(), -exit_code)
+    return exit_code
 
 
-def _tie_signals(command: int) -> None:
+def _forward_signals(command_pidfd: int) -> None:
     """Pass Ctrl+C and Ctrl+Z on to the process of the command. When any other signal ends this process, it ends, too.
 
     Args:
-        command: the pidfd of that process.
+        command_pidfd: the pidfd of that process.
 
     Raises:
         ValueError: this is not the main thread.
     """
     import signal
 
-    def pass_on(number: int, _frame: object) -> None:
+    def forward_signal(number: int, _frame: object) -> None:
         try:
-            system_calls.pidfd_send_signal(command, number)
+            system_calls.pidfd_send_signal(command_pidfd, number)
         except ProcessLookupError:
             # It has ended, and its exit code is on the way.
             return
 
-    def pause(number: int, _frame: object) -> None:
+    def suspend_with_command(number: int, _frame: object) -> None:
         """Stop the command with this process, until the user continues it."""
-        pass_on(signal.SIGSTOP, None)
+        forward_signal(signal.SIGSTOP, None)
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
-        signal.signal(number, pause)
-        pass_on(signal.SIGCONT, None)
+        signal.signal(number, suspend_with_command)
+        forward_signal(signal.SIGCONT, None)
 
-    for number, handler in ((signal.SIGINT, pass_on), (signal.SIGTSTP, pause)):
+    for number, handler in ((signal.SIGINT, forward_signal), (signal.SIGTSTP, suspend_with_command)):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, handler)
 
 
-def _connected() -> _socket.socket | None:
+def _connect_to_launcher() -> _socket.socket | None:
     """Return a connection to a launcher of this user; None: there is none that answers at once."""
-    for place in _places():
+    for place in _list_base_directories():
         try:
             clusters = sorted(os.listdir(place))  # noqa: PTH208 - pathlib takes milliseconds
         except OSError:
@@ -141,33 +148,33 @@ def _connected() -> _socket.socket | None:
         for cluster in clusters:
             try:
                 # The path itself may be too long for an address.
-                folder = os.open(f"{place}/{cluster}", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+                directory = os.open(f"{place}/{cluster}", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
             except OSError:
                 continue
             connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET | _socket.SOCK_CLOEXEC)
             try:
-                connection.settimeout(_patience_s())
-                connection.connect(f"/proc/self/fd/{folder}/{SOCKET_NAME}")
+                connection.settimeout(_compute_timeout_s())
+                connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
             except OSError:
                 connection.close()
             else:
-                if peer_of(connection) == os.geteuid():
+                if read_peer_uid(connection) == os.geteuid():
                     return connection
                 connection.close()
             finally:
-                os.close(folder)
+                os.close(directory)
     return None
 
 
-def _patience_s() -> float:
+def _compute_timeout_s() -> float:
     with open("/proc/self/stat", "rb") as file:  # noqa: PTH123 - pathlib takes milliseconds
         started_at = int(file.read().rpartition(b")")[2].split()[19]) / os.sysconf("SC_CLK_TCK")
     started_within_s = time.clock_gettime(time.CLOCK_BOOTTIME) - started_at
-    return min(max(PATIENCE_S, _SLOWNESS * started_within_s), LONGEST_S)
+    return min(max(MIN_TIMEOUT_S, _TIMEOUT_FACTOR * started_within_s), MAX_TIMEOUT_S)
 
 
-def _places() -> tuple[str, ...]:
-    """Return the folders where launchers of this user may listen.
+def _list_base_directories() -> tuple[str, ...]:
+    """Return the directories where launchers of this user may listen.
 
     Any of them can run the command, whichever cluster that is about: it finds the cluster there as it does here.
     """
@@ -177,52 +184,52 @@ def _places() -> tuple[str, ...]:
     if user == 0:
         return ("/run/quaestor",)
     login = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{user}"
-    return (f"{login}/quaestor", f"{os.environ.get('TMPDIR') or '/tmp'}/quaestor-{user}")  # noqa: S108 - see `peer_of`
+    return (f"{login}/quaestor", f"{os.environ.get('TMPDIR') or '/tmp'}/quaestor-{user}")  # noqa: S108 - see `read_peer_uid`
 
 
-def peer_of(connection: _socket.socket) -> int:
+def read_peer_uid(connection: _socket.socket) -> int:
     """Return the user at the other end of a connection."""
     credentials = connection.getsockopt(_socket.SOL_SOCKET, _socket.SO_PEERCRED, 12)
     return int.from_bytes(credentials[4:8], sys.byteorder)
 
 
-def _send(connection: _socket.socket, arguments: list[str]) -> None:
+def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
     """Send the command, and what it needs to know of this process."""
     umask = os.umask(0o077)
     os.umask(umask)
     environment = [name + b"=" + value for name, value in os.environb.items()]
     words = [os.fsencode(each) for each in (sys.argv[0], *arguments)]
-    head = (*(each.encode() for each in surroundings()), str(umask).encode(), str(len(words)).encode())
+    head = (*(each.encode() for each in compute_runtime_fingerprint()), str(umask).encode(), str(len(words)).encode())
     request = b"\0".join((*head, *words, *environment))
-    if len(request) > MAX_BYTES:
+    if len(request) > MAX_REQUEST_BYTES:
         raise ValueError("the environment is too large")
     connection.send(request)
 
 
-def _confirm(connection: _socket.socket) -> None:
-    """Let the command begin, with the standard streams and the folder of this process.
+def _confirm_request(connection: _socket.socket) -> None:
+    """Let the command begin, with the standard streams and the directory of this process.
 
     A descriptor in the socket of a suspended launcher would keep a pipe open, and its reader would wait for ever.
     """
-    folder = os.open(".", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    descriptors = b"".join(each.to_bytes(4, sys.byteorder) for each in (0, 1, 2, folder))
-    connection.sendmsg([GO], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, descriptors)])
-    os.close(folder)
+    directory = os.open(".", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    descriptors = b"".join(each.to_bytes(4, sys.byteorder) for each in (0, 1, 2, directory))
+    connection.sendmsg([GO_MESSAGE], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, descriptors)])
+    os.close(directory)
 
 
-def surroundings() -> tuple[str, str, str]:
+def compute_runtime_fingerprint() -> tuple[str, str, str]:
     """Return what must be the same in both processes: the program, how it runs, and what it sees of the machine."""
     flags = sys.flags
     options = sys._xoptions  # noqa: SLF001 - documented, like -X itself
     run = (flags.optimize, flags.dev_mode, flags.inspect, flags.verbose, sys.warnoptions, options)
     user = (os.getresuid(), () if os.geteuid() == 0 else (os.getresgid(), sorted(os.getgroups())))
-    # A process in a container, or a service with a /tmp of its own, has other folders under the same names.
-    places = ("/", "/proc", "/tmp", "/run", "/proc/self/ns/net", "/proc/self/ns/user")  # noqa: S108 - only looked at
-    seen = [_identity(path) for path in places]
+    # A process in a container, or a service with a /tmp of its own, has other directories under the same names.
+    places = ("/", "/proc", "/tmp", "/run", "/proc/self/ns/net", "/proc/self/ns/user")  # noqa: S108 - only examined
+    seen = [_read_file_identity(path) for path in places]
     return f"{__file__} {sys.prefix} {sys.version}", f"{run} {user}", f"{seen}"
 
 
-def _identity(path: str) -> tuple[int, int] | None:
+def _read_file_identity(path: str) -> tuple[int, int] | None:
     try:
         found = os.stat(path)  # noqa: PTH116 - pathlib takes milliseconds
     except OSError:

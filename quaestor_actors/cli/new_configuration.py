@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.util.directory_names import current_folder, stable_name
+from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
 
 directory_option = click.option(
     "-c",
@@ -24,24 +24,27 @@ directory_option = click.option(
 force_option = click.option("--force", is_flag=True, help="Replace an existing configuration.")
 
 
-def new_file_in(directory: Path, *, force: bool) -> Path:
+def choose_new_config_path(directory: Path, *, force: bool) -> Path:
     """Return the absolute path of the file to write.
 
     Raises:
-        ConflictError: the folder has a configuration, and `force` is not set.
+        ConflictError: the directory has a configuration, and `force` is not set.
     """
-    # Only these verbs need the package of the configuration, and only when they run.
+    # Only these commands need the package of the configuration, and only when they run.
     from quaestor_actors.config import CLUSTER_FILE
-    from quaestor_actors.config.locate import FILE_OF_BOTH, configuration_file, spellings
+    from quaestor_actors.config.locate import LEGACY_COMBINED_FILE, find_name_variants, select_config_file
 
-    folder = stable_name(directory)
-    file = configuration_file(folder, CLUSTER_FILE)
-    there = [*spellings(folder, CLUSTER_FILE), *spellings(folder, FILE_OF_BOTH)]
+    absolute_directory = build_stable_path(directory)
+    file = select_config_file(absolute_directory, CLUSTER_FILE)
+    there = [
+        *find_name_variants(absolute_directory, CLUSTER_FILE),
+        *find_name_variants(absolute_directory, LEGACY_COMBINED_FILE),
+    ]
     if there and not force:
         raise ConflictError(f"{directory / there[0].name} is there already; nothing was written (--force replaces it)")
     return file
 
 
-def option_for(directory: Path) -> str:
-    """Return the words by which the next command finds a folder, after a space; empty for the current folder."""
-    return "" if stable_name(directory) == current_folder() else f" -c {shlex.quote(str(directory))}"
+def format_config_option(directory: Path) -> str:
+    """Return the `-c` option for a directory, after a space; empty for the current directory."""
+    return "" if build_stable_path(directory) == find_current_directory() else f" -c {shlex.quote(str(directory))}"

@@ -1,4 +1,4 @@
-"""Options that several verbs share, and their types."""
+"""Options that several commands share, and their types."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ import click
 
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import (
-    Moment,
-    period_of,
-    typed_moment,
+    ParsedTime,
+    build_period,
+    parse_time_argument,
 )
 
 
-class Seconds(click.FloatRange):
-    """A number of seconds, with any fraction; `nan` and `inf` are refused."""
+class SecondsParamType(click.FloatRange):
+    """The click type of a number of seconds, with any fraction; `nan` and `inf` are refused."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the seconds."""
@@ -31,14 +31,16 @@ class Seconds(click.FloatRange):
         return seconds
 
 
-def cluster_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_cluster_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the names of the clusters that run here, for the completion of a shell, which cannot show errors."""
     # Only a shell that completes needs these modules.
     from quaestor_actors.adapters.records import runtime_directory
-    from quaestor_actors.transport.running_clusters import running_in
+    from quaestor_actors.transport.running_clusters import list_running_clusters
 
     try:
-        names = [directory.name for directory in running_in(runtime_directory.base_directory(os.environ))]
+        names = [
+            directory.name for directory in list_running_clusters(runtime_directory.find_base_directory(os.environ))
+        ]
     except QuaestorError:
         return []
     return [name for name in names if name.startswith(incomplete)]
@@ -64,7 +66,7 @@ cluster_option = click.option(
     "--cluster",
     "name",
     metavar="NAME",
-    shell_complete=cluster_names,
+    shell_complete=complete_cluster_names,
     help="Name of the cluster. Required if several are running.",
 )
 
@@ -80,26 +82,26 @@ carry_option = click.option(
 )
 
 
-class When(click.ParamType):  # type: ignore[type-arg]  # generic only in newer releases of click
-    """A time as `moment_of` reads it."""
+class TimeParamType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer releases of click
+    """The click type of a time, in the formats that `parse_time` parses."""
 
     name = "time"
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Moment:
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> ParsedTime:
         """Return the time."""
         try:
-            return typed_moment(value)
+            return parse_time_argument(value)
         except ValueError as error:
             self.fail(str(error), param, ctx)
 
 
-def period_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a verb the options `--since` and `--until`; it gets them as the argument `period`."""
+def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Give a command the options `--since` and `--until`; it gets them as the argument `period`."""
 
     @wraps(command)
-    def with_period(*arguments: Any, since: Moment | None, until: Moment | None, **others: Any) -> Any:
+    def with_period(*arguments: Any, since: ParsedTime | None, until: ParsedTime | None, **others: Any) -> Any:
         try:
-            period = period_of(since, until, datetime.now().timestamp())  # noqa: DTZ005 - the zone does not matter
+            period = build_period(since, until, datetime.now().timestamp())  # noqa: DTZ005 - the zone does not matter
         except ValueError as error:
             raise click.UsageError(str(error)) from error
         if others.get("is_followed") and period.until is not None:
@@ -108,11 +110,11 @@ def period_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     begin = click.option(
         "--since",
-        type=When(),
+        type=TimeParamType(),
         metavar="WHEN",
         help="Show nothing before this time: 90s, 10m, 2h, 1d (ago), 03:15, yesterday, '2026-12-22 03:15'.",
     )
     end = click.option(
-        "--until", type=When(), metavar="WHEN", help="Show nothing after this time. Same formats as --since."
+        "--until", type=TimeParamType(), metavar="WHEN", help="Show nothing after this time. Same formats as --since."
     )
     return begin(end(with_period))

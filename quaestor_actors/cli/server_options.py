@@ -12,37 +12,37 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.options import Seconds
+from quaestor_actors.cli.options import SecondsParamType
 from quaestor_actors.core.location import join_address
-from quaestor_actors.operations.queries.server_access import Access
+from quaestor_actors.operations.queries.server_access import ConnectionOptions
 
-LAST_PORT = 65535
+MAX_PORT = 65535
 _ADDRESS = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<plain>[^:\[\]\s/]+)):(?P<port>[1-9][0-9]{0,4})", re.ASCII)
 
 
-def parsed_address(text: str) -> tuple[str, int]:
-    """Return host and port.
+def parse_address(text: str) -> tuple[str, int]:
+    """Parse `HOST:PORT`, and return the host and the port.
 
     Raises:
         click.UsageError: the text is not an address.
     """
     parts = _ADDRESS.fullmatch(text)
-    if parts is None or int(parts["port"]) > LAST_PORT:
+    if parts is None or int(parts["port"]) > MAX_PORT:
         raise click.UsageError(f"{text!r} is not HOST:PORT; an IPv6 address is written [::1]:5161")
     return parts["bracketed"] or parts["plain"], int(parts["port"])
 
 
-def address_of(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
+def normalize_address(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
     """Return an address in gRPC's form; this is the callback of an argument or an option."""
-    return None if text is None else join_address(*parsed_address(text))
+    return None if text is None else join_address(*parse_address(text))
 
 
-def _file(name: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def _build_file_option(name: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     return click.option(name, type=click.Path(), metavar="FILE", help=f"{purpose} Implies --tls.")
 
 
-def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a verb the options; it gets their values as the argument `access`."""
+def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the TLS and timeout options to a command; it gets their values as the argument `access`."""
 
     @wraps(command)
     def with_access(
@@ -58,7 +58,7 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         if client_key is not None and client_certificate is None:
             raise click.UsageError("--client-key needs a --client-certificate")
         means_tls = (ca_certificate, client_certificate, server_name) != (None, None, None)
-        access = Access(
+        access = ConnectionOptions(
             timeout_s=timeout_s,
             use_tls=use_tls or means_tls,
             ca_certificate=ca_certificate,
@@ -68,12 +68,12 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(*arguments, access=access, **others)
 
-    optioned: Callable[..., Any] = with_access
+    decorated: Callable[..., Any] = with_access
     for option in (
         click.option(
             "--timeout",
             "timeout_s",
-            type=Seconds(min=0, min_open=True, max=86400),
+            type=SecondsParamType(min=0, min_open=True, max=86400),
             default=5.0,
             show_default=True,
             metavar="S",
@@ -82,10 +82,10 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option(
             "--server-name", metavar="NAME", help="Name in the server's certificate. Default: HOST. Implies --tls."
         ),
-        _file("--client-key", "PEM file with the client's private key."),
-        _file("--client-certificate", "PEM file with the client certificate. It may also hold the key."),
-        _file("--ca-certificate", "PEM file with the CA certificates to trust. Default: the system's."),
+        _build_file_option("--client-key", "PEM file with the client's private key."),
+        _build_file_option("--client-certificate", "PEM file with the client certificate. It may also hold the key."),
+        _build_file_option("--ca-certificate", "PEM file with the CA certificates to trust. Default: the system's."),
         click.option("--tls", "use_tls", is_flag=True, help="Connect with TLS."),
     ):
-        optioned = option(optioned)
-    return optioned
+        decorated = option(decorated)
+    return decorated

@@ -18,88 +18,88 @@ if TYPE_CHECKING:
 # All other imports are in the functions: only a shell that completes names needs them.
 
 
-def _beginning(names: Iterable[str], incomplete: str) -> list[str]:
+def _filter_by_prefix(names: Iterable[str], incomplete: str) -> list[str]:
     """Return the names that complete a word, each once; upper and lower case do not matter."""
     return [name for name in dict.fromkeys(names) if name.lower().startswith(incomplete.lower())]
 
 
-def selector_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_selectors(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the members and agents of the running cluster."""
-    from quaestor_actors.operations.queries.hosts import fetch_status, hosts_of
-    from quaestor_actors.operations.views.status import members_in_order
+    from quaestor_actors.operations.queries.hosts import fetch_status_by_name, index_hosts_by_name
+    from quaestor_actors.operations.views.status import sort_members
 
     try:
-        hosts = hosts_of(fetch_status(context.params.get("name")))
+        hosts = index_hosts_by_name(fetch_status_by_name(context.params.get("name")))
     except QuaestorError:
         return []
     found = [
         (member.member, host.name)
         for host in hosts.values()
         if host.tree is not None
-        for member in members_in_order(host.tree)
+        for member in sort_members(host.tree)
     ]
     agents = [member.rpartition("/")[0] for member, _ in found]
     members = [member for member, _ in found]
     on_hosts = [f"{member}@{host}" for member, host in found if host]
-    return _beginning((*agents, *members, *on_hosts), incomplete)
+    return _filter_by_prefix((*agents, *members, *on_hosts), incomplete)
 
 
-def subject_names(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_subjects(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the members, agents and services of the running cluster, and groups of services with their members."""
-    groups = _groups()
+    groups = _fetch_groups_quietly()
     names = [group.group for group in groups]
     names += [f"{group.group}/{peer.identifier}" for group in groups for peer in group.peers]
-    of_cluster = selector_names(context, parameter, incomplete)
+    of_cluster = complete_selectors(context, parameter, incomplete)
     # Without a cluster, the second question would only take time.
-    services = service_names(context, parameter, incomplete) if of_cluster else []
-    return list(dict.fromkeys((*of_cluster, *services, *_beginning(names, incomplete))))
+    services = complete_service_names(context, parameter, incomplete) if of_cluster else []
+    return list(dict.fromkeys((*of_cluster, *services, *_filter_by_prefix(names, incomplete))))
 
 
-def group_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_group_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the groups that services here have joined."""
-    return list(dict.fromkeys(each.group for each in _groups() if each.group.startswith(incomplete)))
+    return list(dict.fromkeys(each.group for each in _fetch_groups_quietly() if each.group.startswith(incomplete)))
 
 
-def peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the members that can lead the group on the command line next."""
-    from quaestor_actors.operations.views.peers import FOLLOWS
+    from quaestor_actors.operations.views.peers import ROLE_FOLLOWS
 
     return [
         peer.identifier
-        for group in _groups()
+        for group in _fetch_groups_quietly()
         if group.group == context.params.get("group")
         for peer in group.peers
-        if peer.role == FOLLOWS and peer.identifier.startswith(incomplete)
+        if peer.role == ROLE_FOLLOWS and peer.identifier.startswith(incomplete)
     ]
 
 
-def _groups() -> tuple[GroupView, ...]:
-    from quaestor_actors.operations.queries.peers import ask_groups
+def _fetch_groups_quietly() -> tuple[GroupView, ...]:
+    from quaestor_actors.operations.queries.peers import fetch_groups
 
     try:
-        return ask_groups()
+        return fetch_groups()
     except QuaestorError:
         return ()
 
 
-def agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the agents of the running cluster on this host."""
-    from quaestor_actors.operations.queries.hosts import fetch_here
+    from quaestor_actors.operations.queries.hosts import fetch_local_status_by_name
 
     try:
-        tree = fetch_here(context.params.get("name")).tree
+        tree = fetch_local_status_by_name(context.params.get("name")).tree
     except QuaestorError:
         return []
-    return _beginning((agent.agent for agent in tree.agents), incomplete)
+    return _filter_by_prefix((agent.agent for agent in tree.agents), incomplete)
 
 
-def service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the services that the balancers of the running cluster know."""
-    from quaestor_actors.operations.queries.hosts import running_cluster
-    from quaestor_actors.operations.queries.registry import ask_contents
+    from quaestor_actors.operations.queries.hosts import find_running_cluster
+    from quaestor_actors.operations.queries.registry import fetch_registry_contents
 
     try:
-        entries = ask_contents(running_cluster(context.params.get("name"))).entries
+        entries = fetch_registry_contents(find_running_cluster(context.params.get("name"))).entries
     except QuaestorError:
         return []
-    return _beginning((entry.location.service_name for entry in entries), incomplete)
+    return _filter_by_prefix((entry.location.service_name for entry in entries), incomplete)

@@ -19,20 +19,20 @@ from typing import Any, Self
 import grpc
 
 from quaestor_actors.client.balancers import Balancers
-from quaestor_actors.client.calls import BalancedCall, Tries
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
+from quaestor_actors.client.calls import BalancedCall, TryRunner
+from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import CallCancelledError, ClientError
-from quaestor_actors.client.routing import Ask, Attempts, Pace, Router, Try
+from quaestor_actors.client.routing import AskBalancer, CallTry, RetryBudget, Router, UsualDuration
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.util.tracing import past_interceptors, with_trace
+from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
 log = logging.getLogger(__name__)
 
 Options = Iterable[tuple[str, Any]]
 """gRPC's channel options."""
 
-Bind = Callable[[grpc.Channel], Any]
-"""Returns gRPC's own callable of the method on a channel."""
+MethodBinder = Callable[[grpc.Channel], Any]
+"""A function that returns gRPC's own callable for a method on a given channel."""
 
 Subscriber = Callable[[grpc.ChannelConnectivity], None]
 
@@ -85,47 +85,55 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
             return grpc.insecure_channel(location.address, options=all_options, compression=compression)
         return grpc.secure_channel(location.address, credentials, options=all_options, compression=compression)
 
-    connections = Connections(connect, idle_s=idle_s)
+    connections = ChannelPool(connect, idle_s=idle_s)
     router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
-    return _BalancedChannel(Caller(router, balancers), max_tries=max_tries)
+    return _BalancedChannel(BlockingCaller(router, balancers), max_tries=max_tries)
 
 
 class _BalancedChannel(grpc.Channel):
     """A gRPC channel whose methods choose a location for each call."""
 
-    def __init__(self, caller: Caller, *, max_tries: int) -> None:
+    def __init__(self, caller: BlockingCaller, *, max_tries: int) -> None:
         self._caller = caller
         self._router = caller.router
         self._max_tries = max_tries
         # By method, because a program may make a stub for each call.
-        self._paces: defaultdict[str, Pace] = defaultdict(Pace)
+        self._durations_by_method: defaultdict[str, UsualDuration] = defaultdict(UsualDuration)
         self._subscribers: dict[Subscriber, grpc.ChannelConnectivity | None] = {}
-        """Each with the last state that it has heard."""
-        self._telling = threading.RLock()
+        """The subscribers, each with the last state that it was notified of."""
+        self._notify_lock = threading.RLock()
 
     def unary_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = _bind("unary_unary", method, serializers, more)
-        return UnaryResponse(self._caller, bind, max_tries=self._max_tries, pace=self._paces[method])
+        bind = _make_binder("unary_unary", method, serializers, more)
+        return UnaryResponseMethod(
+            self._caller, bind, max_tries=self._max_tries, usual_duration=self._durations_by_method[method]
+        )
 
     def unary_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
-        return StreamResponse(self._caller, _bind("unary_stream", method, serializers, more), max_tries=self._max_tries)
+        return StreamResponseMethod(
+            self._caller, _make_binder("unary_stream", method, serializers, more), max_tries=self._max_tries
+        )
 
     def stream_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        return UnaryResponse(self._caller, _bind("stream_unary", method, serializers, more), max_tries=None)
+        return UnaryResponseMethod(
+            self._caller, _make_binder("stream_unary", method, serializers, more), max_tries=None
+        )
 
     def stream_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
-        return StreamResponse(self._caller, _bind("stream_stream", method, serializers, more), max_tries=None)
+        return StreamResponseMethod(
+            self._caller, _make_binder("stream_stream", method, serializers, more), max_tries=None
+        )
 
     def subscribe(self, callback: Subscriber, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
         watch = self._router.watch
-        with self._telling:
+        with self._notify_lock:
             if not self._subscribers:
-                watch.listen(self._tell_subscribers)
+                watch.add_listener(self._notify_subscribers)
             self._subscribers[callback] = None
         if try_to_connect:
-            watch.use(time.monotonic())
+            watch.keep_active(time.monotonic())
         # Not on this thread: `grpc.channel_ready_future` subscribes while it holds a lock.
-        threading.Thread(target=self._tell_subscribers, name="connectivity", daemon=True).start()
+        threading.Thread(target=self._notify_subscribers, name="connectivity", daemon=True).start()
 
     def unsubscribe(self, callback: Subscriber) -> None:
         # Without the lock, because a subscriber may hold one of its own for which its callback waits.
@@ -133,8 +141,8 @@ class _BalancedChannel(grpc.Channel):
 
     def close(self) -> None:
         self._subscribers.clear()
-        self._router.watch.forget(self._tell_subscribers)
-        for channel in self._router.connections.take_all():
+        self._router.watch.remove_listener(self._notify_subscribers)
+        for channel in self._router.connections.close_and_remove_all():
             channel.close()
 
     def __enter__(self) -> Self:
@@ -145,46 +153,46 @@ class _BalancedChannel(grpc.Channel):
     ) -> None:
         self.close()
 
-    def _tell_subscribers(self) -> None:
-        with self._telling:
+    def _notify_subscribers(self) -> None:
+        with self._notify_lock:
             state = self._router.watch.connectivity
-            for callback, heard in list(self._subscribers.items()):
-                if heard is not state and callback in self._subscribers:
+            for callback, last_state in list(self._subscribers.items()):
+                if last_state is not state and callback in self._subscribers:
                     self._subscribers[callback] = state
                     try:
                         callback(state)
                     except Exception:
-                        # As in gRPC: the other subscribers have to hear of it.
+                        # As in gRPC: the other subscribers must still be notified.
                         log.exception("a subscriber of a channel has failed")
             if not self._subscribers:
-                self._router.watch.forget(self._tell_subscribers)
+                self._router.watch.remove_listener(self._notify_subscribers)
 
 
-def _bind(kind: str, method: str, serializers: tuple[Any, ...], more: dict[str, Any]) -> Bind:
+def _make_binder(kind: str, method: str, serializers: tuple[Any, ...], more: dict[str, Any]) -> MethodBinder:
     return lambda channel: getattr(channel, kind)(method, *serializers, **more)
 
 
-class Caller:
-    """Does what the router needs for a try, on the calling thread."""
+class BlockingCaller:
+    """Performs the router's steps for a try, such as asking a balancer or waiting, on the calling thread."""
 
     def __init__(self, router: Router[grpc.Channel], balancers: Balancers) -> None:
-        """Ask these balancers."""
+        """Take the router, and the balancers to ask."""
         self.router = router
         self._balancers = balancers
 
-    def route(self, attempts: Attempts, is_cancelled: Callable[[], bool] = bool) -> Try[grpc.Channel]:
+    def route(self, attempts: RetryBudget, is_cancelled: Callable[[], bool] = bool) -> CallTry[grpc.Channel]:
         """Return the next try of a call.
 
         Raises:
             ClientError: There is no location, or the call was cancelled meanwhile.
         """
-        for channel in self.router.connections.take_unused(time.monotonic()):
+        for channel in self.router.connections.remove_unused(time.monotonic()):
             channel.close()
         steps = self.router.route(attempts)
         try:
             step = next(steps)
             while True:
-                if isinstance(step, Ask):
+                if isinstance(step, AskBalancer):
                     try:
                         found = self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
                     except ClientError as error:
@@ -200,25 +208,32 @@ class Caller:
                     raise CallCancelledError("Locally cancelled by application!")
                 step = next(steps)
         except StopIteration as stop:
-            attempt: Try[grpc.Channel] = stop.value
+            attempt: CallTry[grpc.Channel] = stop.value
             return attempt
 
-    def start(self, attempts: Attempts, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
+    def start(self, attempts: RetryBudget, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
         """Start a call that does not block, and return it."""
-        return BalancedCall(Tries(self.router, attempts, route=partial(self.route, attempts), start=start))
+        return BalancedCall(TryRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
 
 
-class _Method:
-    """A method of any kind."""
+class _BalancedMethod:
+    """The base class of the callables for the methods of a balanced channel."""
 
-    def __init__(self, caller: Caller, bind: Bind, *, max_tries: int | None, pace: Pace | None = None) -> None:
+    def __init__(
+        self,
+        caller: BlockingCaller,
+        bind: MethodBinder,
+        *,
+        max_tries: int | None,
+        usual_duration: UsualDuration | None = None,
+    ) -> None:
         """Make calls with this caller. `max_tries` is None for a stream of requests, which one try uses up."""
         self._caller = caller
         self._bind = bind
         self._max_tries = max_tries
-        self._pace = pace
+        self._usual_duration = usual_duration
 
-    def _prepare(
+    def _prepare_call(
         self,
         max_tries: int | None,
         request: Any = None,
@@ -229,26 +244,26 @@ class _Method:
         compression: grpc.Compression | None = None,
         *,
         request_iterator: Any = None,
-    ) -> tuple[Attempts, Any, dict[str, Any]]:
+    ) -> tuple[RetryBudget, Any, dict[str, Any]]:
         """Return the tries, the request and the options of each try, for the arguments of gRPC's own methods.
 
         A try does not get `wait_for_ready`: it would wait for one location while others are ready.
         """
         # An iterator would be used up by the first one that reads it.
         metadata = None if metadata is None else tuple(metadata)
-        attempts = Attempts(
+        attempts = RetryBudget(
             max_tries=max_tries or 1,
             timeout_s=timeout,
             metadata=metadata,
             wait_for_ready=wait_for_ready,
-            pace=self._pace,
+            usual_duration=self._usual_duration,
             can_repeat=self._max_tries is not None,
         )
         options = {"metadata": metadata, "credentials": credentials, "compression": compression}
         return attempts, request if request_iterator is None else request_iterator, options
 
 
-class UnaryResponse(_Method):
+class UnaryResponseMethod(_BalancedMethod):
     """A method with a single response: `UnaryUnaryMultiCallable` and `StreamUnaryMultiCallable`."""
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
@@ -257,12 +272,12 @@ class UnaryResponse(_Method):
 
     def with_call(self, *arguments: Any, **named: Any) -> Any:
         """Return the response and the gRPC call of the successful try."""
-        attempts, request, options = self._prepare(self._max_tries, *arguments, **named)
+        attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
         while True:
             attempt, code = self._caller.route(attempts), None
             try:
                 method = self._bind(attempt.connection.channel)
-                result = method.with_call(request, timeout=attempts.remaining_s(attempt.began_at), **options)
+                result = method.with_call(request, timeout=attempts.compute_remaining_s(attempt.began_at), **options)
             except grpc.RpcError as error:
                 code = error.code()
                 if not attempts.may_try_again(code, error.details(), attempt.connection.location):
@@ -271,28 +286,28 @@ class UnaryResponse(_Method):
                 code = grpc.StatusCode.OK
                 return result
             finally:
-                self._caller.router.end(attempt, code, self._pace)
+                self._caller.router.end_try(attempt, code, self._usual_duration)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that reaches a server only once, and return it."""
-        attempts, request, options = self._prepare(1, *arguments, **named)
+        attempts, request, options = self._prepare_call(1, *arguments, **named)
         return self._caller.start(
             attempts, lambda channel, timeout_s: self._bind(channel).future(request, timeout=timeout_s, **options)
         )
 
 
-class StreamResponse(_Method):
+class StreamResponseMethod(_BalancedMethod):
     """A method with a stream of responses: `UnaryStreamMultiCallable` and `StreamStreamMultiCallable`."""
 
     def __call__(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call, and return it."""
-        attempts, request, options = self._prepare(self._max_tries, *arguments, **named)
+        attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
         has_one_request = self._max_tries is not None
         if has_one_request:
-            options["metadata"] = with_trace(options["metadata"])
+            options["metadata"] = add_trace_metadata(options["metadata"])
 
         def start(channel: grpc.Channel, timeout_s: float | None) -> Any:
-            with past_interceptors() if has_one_request else nullcontext():
+            with bypass_interceptors() if has_one_request else nullcontext():
                 return self._bind(channel)(request, timeout=timeout_s, **options)
 
         return self._caller.start(attempts, start)

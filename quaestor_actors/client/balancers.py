@@ -13,12 +13,12 @@ from typing import Self
 
 import grpc
 
-from quaestor_actors.client.connections import make_balancer_connections
+from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import NoLocationError
-from quaestor_actors.client.rotation import Question, Rotation
-from quaestor_actors.client.service_location import ServiceLocation, locations_of
+from quaestor_actors.client.rotation import BalancerRotation, FailoverRequest
+from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.client.service_watch import ServiceWatches
-from quaestor_actors.client.xds import XdsTarget, xds_target
+from quaestor_actors.client.xds import XdsTarget, build_xds_target
 from quaestor_actors.rpc.service_discovery_pb2 import (
     DiscoverServicesRequest,
     DiscoverServicesResponse,
@@ -28,9 +28,9 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcS
 
 
 class Balancers:
-    """Asks balancers in turn. If one fails or is too slow, it asks another and skips the first one for a while.
+    """Asks one balancer after another. If one fails or is too slow, it is skipped for a while.
 
-    The pause is 0.1 s at first and doubles up to 10 s. If all balancers are paused, it asks them nevertheless.
+    The backoff is 0.1 s at first and doubles up to 10 s. If all balancers are being skipped, it asks them nevertheless.
     Thread-safe. Like gRPC's own channels, it must not be used in a process that was forked from one that has used it.
     """
 
@@ -54,7 +54,7 @@ class Balancers:
         Raises:
             ValueError: There are no addresses, or `timeout_s` is not positive.
         """
-        self._addresses = checked_addresses(addresses)
+        self._addresses = validate_addresses(addresses)
         if not timeout_s > 0:
             raise ValueError(f"timeout_s must be positive, got {timeout_s!r}")
         self._timeout_s = timeout_s
@@ -62,13 +62,13 @@ class Balancers:
         self._has_tls = credentials is not None
         # Clients that start at the same time should not all begin with the same balancer.
         first = random.randrange(len(self._addresses))  # noqa: S311 - spreads load, keeps no secret
-        self._rotation = Rotation(len(self._addresses), first=first)
+        self._rotation = BalancerRotation(len(self._addresses), first=first)
         self.watches = ServiceWatches(
             self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
         )
-        """For the channels of these balancers."""
+        """The watches of services, which the channels of these balancers share."""
         weakref.finalize(self, self.watches.close)
-        self._connections = make_balancer_connections(credentials)
+        self._connections = make_balancer_pool(credentials)
 
     def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None
@@ -86,8 +86,8 @@ class Balancers:
             DiscoveryTimeoutError: `timeout_s` passed.
         """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
-        response = self._ask(partial(_ask_for_best, request), timeout_s)
-        return first_choice(locations_of(response), service=service, scope=self._scope, avoid=avoid)
+        response = self._ask_with_failover(partial(_ask_for_best, request), timeout_s)
+        return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
 
     def discover(
         self, service: str, max_count: int = 0, *, timeout_s: float | None = None
@@ -99,8 +99,10 @@ class Balancers:
             DiscoveryTimeoutError: `timeout_s` passed.
         """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
-        response = self._ask(lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s)
-        return locations_of(response)
+        response = self._ask_with_failover(
+            lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s
+        )
+        return parse_locations(response)
 
     def find_xds(self, service: str) -> XdsTarget | None:
         """Return how gRPC itself finds a service by xDS; None: no balancer offers it, or they use TLS.
@@ -111,27 +113,27 @@ class Balancers:
             return None
         request = FindXdsRequest(scope=self._scope, service_name=service)
         for number in random.sample(range(len(self._addresses)), len(self._addresses)):
-            losses = self._rotation.losses(number)
-            connection = self._connections.take(self._addresses[number])
+            losses = self._rotation.count_outages(number)
+            connection = self._connections.acquire(self._addresses[number])
             try:
                 answer = connection.channel[1].FindXds(request, timeout=self._timeout_s)
             except grpc.RpcError:
-                # It is down or older. Questions for locations find out, and name it.
+                # The balancer is down or too old. The requests for locations will find that out and report it.
                 continue
             finally:
-                self._connections.give_back(connection, time.monotonic())
+                self._connections.release(connection, time.monotonic())
             if answer.port:
-                return xds_target(self._addresses[number], answer, balancer=number, losses=losses)
+                return build_xds_target(self._addresses[number], answer, balancer=number, losses=losses)
         return None
 
     def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer behind a target has failed to answer since that was found."""
-        return self._rotation.losses(target.balancer) != target.losses
+        """Return whether the balancer behind a target has failed to answer since the target was found."""
+        return self._rotation.count_outages(target.balancer) != target.losses
 
     def close(self) -> None:
         """Close the connections; open requests fail."""
         self.watches.close()
-        for channel, _ in self._connections.take_all():
+        for channel, _ in self._connections.close_and_remove_all():
             channel.close()
 
     def __enter__(self) -> Self:
@@ -142,34 +144,34 @@ class Balancers:
     ) -> None:
         self.close()
 
-    def _ask(
+    def _ask_with_failover(
         self,
         ask: Callable[[ServiceDiscoveryGrpcStub, float], DiscoverServicesResponse],
         timeout_s: float | None,
     ) -> DiscoverServicesResponse:
         now = time.monotonic()
-        for channel, _ in self._connections.take_unused(now):
+        for channel, _ in self._connections.remove_unused(now):
             channel.close()
-        question = Question(
+        question = FailoverRequest(
             addresses=self._addresses,
             rotation=self._rotation,
             timeout_s=self._timeout_s,
             deadline=math.inf if timeout_s is None else now + timeout_s,
         )
-        for number in self._rotation.order(now):
-            limit_s = question.balancer_timeout_s(time.monotonic())
-            connection = self._connections.take(self._addresses[number])
+        for number in self._rotation.choose_order(now):
+            limit_s = question.start_attempt(time.monotonic())
+            connection = self._connections.acquire(self._addresses[number])
             try:
                 response = ask(connection.channel[1], limit_s)
             except grpc.RpcError as error:
-                if question.failed(number, error, time.monotonic()):
+                if question.record_failure(number, error, time.monotonic()):
                     self._connections.retire(connection)
             else:
-                self._rotation.answered(number)
+                self._rotation.record_success(number)
                 return response
             finally:
-                self._connections.give_back(connection, time.monotonic())
-        raise question.give_up(time.monotonic())
+                self._connections.release(connection, time.monotonic())
+        raise question.build_final_error(time.monotonic())
 
 
 def _ask_for_best(
@@ -181,11 +183,11 @@ def _ask_for_best(
     return best if best.service_locations else stub.DiscoverServices(request, timeout=deadline - time.monotonic())
 
 
-def checked_addresses(addresses: object) -> tuple[str, ...]:
+def validate_addresses(addresses: object) -> tuple[str, ...]:
     """Return the addresses as a tuple.
 
     Raises:
-        ValueError: There are none, or they are not `host:port` strings. A single string is a frequent mistake.
+        ValueError: There are none, or they are not `host:port` strings. A single string is a frequent error.
     """
     if isinstance(addresses, str) or not hasattr(addresses, "__iter__"):
         raise ValueError(f"addresses must be a list of 'host:port', got {addresses!r}; for one balancer: ['host:port']")
@@ -196,10 +198,10 @@ def checked_addresses(addresses: object) -> tuple[str, ...]:
     return result
 
 
-def first_choice(
+def choose_location(
     locations: Sequence[ServiceLocation], *, service: str, scope: str, avoid: Collection[ServiceLocation]
 ) -> ServiceLocation:
-    """Return the best location that is not in `avoid`, else the one that comes first there.
+    """Return the best location that is not in `avoid`; if all are, the one that comes first in `avoid`.
 
     Raises:
         NoLocationError: There is none.

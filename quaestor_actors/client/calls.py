@@ -1,6 +1,6 @@
 """A call of the synchronous channel that does not block: a future, or a stream of responses.
 
-It stands for gRPC's own call of the present try, and has the same interface.
+It stands for gRPC's own call of the current try, and has the same interface.
 """
 
 from __future__ import annotations
@@ -17,21 +17,23 @@ from typing import Any
 import grpc
 
 from quaestor_actors.client.errors import CallCancelledError, ClientError
-from quaestor_actors.client.routing import Attempts, Router, Try
+from quaestor_actors.client.routing import CallTry, RetryBudget, Router
 
 log = logging.getLogger(__name__)
 
-Route = Callable[[Callable[[], bool]], Try[grpc.Channel]]
-"""Blocks until the next try has a location. It raises `CallCancelledError` when its argument returns True."""
+RouteFunction = Callable[[Callable[[], bool]], CallTry[grpc.Channel]]
+"""A function that blocks until the next try has a location, or raises `CallCancelledError` if cancelled."""
 
-Start = Callable[[grpc.Channel, float | None], Any]
-"""Starts gRPC's own call on a channel, with a timeout, and returns it."""
+StartFunction = Callable[[grpc.Channel, float | None], Any]
+"""A function that starts gRPC's own call on a channel, with a timeout, and returns it."""
 
 
-class Tries:
+class TryRunner:
     """Starts one try after another, until one of them is the call's result. Thread-safe."""
 
-    def __init__(self, router: Router[grpc.Channel], attempts: Attempts, *, route: Route, start: Start) -> None:
+    def __init__(
+        self, router: Router[grpc.Channel], attempts: RetryBudget, *, route: RouteFunction, start: StartFunction
+    ) -> None:
         """Start the first try. A call that waits for a location does so on another thread.
 
         Raises:
@@ -42,20 +44,20 @@ class Tries:
         self._route = route
         self._start = start
         self._context = contextvars.copy_context()
-        self._changed = threading.Condition()
+        self._change_condition = threading.Condition()
         self._call: Any = None
-        """gRPC's call, or a `ClientError`; None while a location is searched."""
+        """The current gRPC call, or a `ClientError`; None while a location is being searched."""
         self._is_settled = False
-        """No other try follows: the caller has seen something of this one, or it is the last."""
+        """Whether no other try will follow: the caller has seen output of this one, or it is the last."""
         self._has_ended = False
         self._callbacks: list[Callable[[], None]] = []
         if attempts.waits_for_ready:
-            self._continue_elsewhere()
+            self._start_try_on_thread()
         else:
-            self._begin()
+            self._start_try()
 
     def __repr__(self) -> str:
-        """Describe the present try, as gRPC does."""
+        """Describe the current try, as gRPC does."""
         return "<call that waits for a location>" if self._call is None else repr(self._call)
 
     @property
@@ -66,20 +68,20 @@ class Tries:
     def read(self, read: Callable[[Any], Any]) -> Any:
         """Return something that only a server sends, such as a message. From then on, the call is not retried."""
         while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._call is not None)
+            with self._change_condition:
+                self._change_condition.wait_for(lambda: self._call is not None)
                 call = self._call
             try:
                 found = read(call)
             except grpc.RpcError:
-                if self._await_outcome(call):
+                if self._await_is_last_try(call):
                     raise
                 continue
-            with self._changed:
+            with self._change_condition:
                 if self._call is call and (found or self._is_settled or not call.done()):
                     self._is_settled = True
                     return found
-            if self._await_outcome(call):
+            if self._await_is_last_try(call):
                 return found
 
     def await_end(self, timeout_s: float | None = None) -> Any:
@@ -88,14 +90,14 @@ class Tries:
         Raises:
             grpc.FutureTimeoutError: It has not ended within the timeout.
         """
-        with self._changed:
-            if not self._changed.wait_for(lambda: self._has_ended, timeout_s):
+        with self._change_condition:
+            if not self._change_condition.wait_for(lambda: self._has_ended, timeout_s):
                 raise grpc.FutureTimeoutError
             return self._call
 
     def cancel(self) -> bool:
         """Cancel the call, at whichever try it is; return False if it has ended."""
-        with self._changed:
+        with self._change_condition:
             call, self._is_settled = self._call, True
             if call is None:
                 self._call = CallCancelledError("Locally cancelled by application!")
@@ -106,78 +108,78 @@ class Tries:
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
         """Call a function when the last try ends; return False if it has ended."""
-        with self._changed:
+        with self._change_condition:
             if not self._has_ended:
                 self._callbacks.append(callback)
             return not self._has_ended
 
-    def _await_outcome(self, call: Any) -> bool:
+    def _await_is_last_try(self, call: Any) -> bool:
         """Wait until it is known whether a try that has ended is the last one, and return that."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._has_ended or self._call is not call)
+        with self._change_condition:
+            self._change_condition.wait_for(lambda: self._has_ended or self._call is not call)
             return self._call is call
 
-    def _begin(self) -> None:
+    def _start_try(self) -> None:
         attempt = self._route(lambda: self._is_settled)
         try:
-            call = self._start(attempt.connection.channel, self.attempts.remaining_s(time.monotonic()))
+            call = self._start(attempt.connection.channel, self.attempts.compute_remaining_s(time.monotonic()))
         except BaseException:
-            self._router.end(attempt, None)
+            self._router.end_try(attempt, None)
             raise
-        with self._changed:
+        with self._change_condition:
             is_cancelled = self._is_settled
             if not is_cancelled:
                 self._call = call
-                self._changed.notify_all()
+                self._change_condition.notify_all()
         if is_cancelled:
             call.cancel()
-        call.add_done_callback(lambda _: self._end(attempt, call))
+        call.add_done_callback(lambda _: self._on_try_ended(attempt, call))
 
-    def _continue_elsewhere(self) -> None:
+    def _start_try_on_thread(self) -> None:
         """Begin a try on a new thread, because neither the caller nor gRPC's own thread may wait."""
         threading.Thread(
-            target=self._context.copy().run, args=(self._begin_or_fail,), name="retry", daemon=True
+            target=self._context.copy().run, args=(self._start_try_or_fail,), name="retry", daemon=True
         ).start()
 
-    def _begin_or_fail(self) -> None:
+    def _start_try_or_fail(self) -> None:
         try:
-            self._begin()
+            self._start_try()
         except ClientError as error:
             self._fail(error)
         except Exception as error:  # noqa: BLE001 - the caller gets it as the call's result
             is_closed = isinstance(error, ValueError) and "closed" in str(error)
-            failure = CallCancelledError("Channel closed!") if is_closed else _as_failed_call(error)
+            failure = CallCancelledError("Channel closed!") if is_closed else _to_client_error(error)
             failure.__cause__ = error
             self._fail(failure)
 
     def _fail(self, error: ClientError) -> None:
-        with self._changed:
+        with self._change_condition:
             if self._call is not None:
                 return
             self._call = error
         self._finish()
 
-    def _end(self, attempt: Try[grpc.Channel], call: Any) -> None:
+    def _on_try_ended(self, attempt: CallTry[grpc.Channel], call: Any) -> None:
         code = call.code()
-        self._router.end(attempt, code, self.attempts.pace)
-        with self._changed:
+        self._router.end_try(attempt, code, self.attempts.usual_duration)
+        with self._change_condition:
             if self._call is not call:
                 return
             location = attempt.connection.location
-            goes_on = not self._is_settled and self.attempts.may_try_again(code, call.details(), location)
-            if goes_on:
+            should_retry = not self._is_settled and self.attempts.may_try_again(code, call.details(), location)
+            if should_retry:
                 self._call = None
-                self._changed.notify_all()
-        if goes_on:
-            self._continue_elsewhere()
+                self._change_condition.notify_all()
+        if should_retry:
+            self._start_try_on_thread()
         else:
             self._finish()
 
     def _finish(self) -> None:
-        with self._changed:
+        with self._change_condition:
             self._has_ended = self._is_settled = True
             callbacks, self._callbacks = self._callbacks, []
-            self._changed.notify_all()
+            self._change_condition.notify_all()
         for callback in callbacks:
             try:
                 callback()
@@ -186,7 +188,7 @@ class Tries:
                 log.exception("a callback of a call has failed")
 
 
-def _as_failed_call(error: Exception) -> ClientError:
+def _to_client_error(error: Exception) -> ClientError:
     code = error.code() if isinstance(error, grpc.Call) else grpc.StatusCode.INTERNAL
     sentence = f"the call could not start: {error!r}"
     return ClientError(code, sentence, code, sentence)
@@ -195,7 +197,7 @@ def _as_failed_call(error: Exception) -> ClientError:
 class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg] # generic only in the stubs
     """The caller's handle. Like gRPC's own, it cancels the call when it is deleted."""
 
-    def __init__(self, tries: Tries) -> None:
+    def __init__(self, tries: TryRunner) -> None:
         """Take the running tries, which do not refer to this object."""
         super().__init__()
         self._tries = tries
@@ -272,7 +274,7 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
 
     def time_remaining(self) -> Any:
         """Return the seconds until the deadline; None: there is none."""
-        return self._tries.attempts.remaining_s(time.monotonic())
+        return self._tries.attempts.compute_remaining_s(time.monotonic())
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
         """Call a function when the call ends; return False if it has ended."""

@@ -11,76 +11,91 @@ from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from operator import attrgetter
 
-from quaestor_actors.client.host_calls import HostCalls
+from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.balancing.ejection import AFFINITY_MARGIN, FAILURE, MARGIN, SUCCESS, Ejections, draw_member
+from quaestor_actors.core.balancing.ejection import (
+    AFFINITY_MARGIN,
+    ERROR_RATE_MARGIN,
+    FAILURE,
+    SUCCESS,
+    EjectionTracker,
+    draw_member,
+)
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
-COMPARED_MEMBERS = 32
-"""Of more members, a call compares so many. That costs the same for any number, and is nearly as good."""
+MAX_COMPARED_MEMBERS = 32
+"""The most members that one call compares. That keeps the cost constant, and is nearly as good as all."""
 
-OVERLOAD = 1.25
-"""Affinity yields if its member is full, and has this many times the mean load."""
+AFFINITY_OVERLOAD_FACTOR = 1.25
+"""The multiple of the mean load above which a full member loses the calls of its affinity."""
 
-SUSPECT_AFFINITY = 0.5
-"""The part of its calls that affinity leaves to a member whose last calls have failed. The others show whether its
-siblings do better."""
+SUSPECT_AFFINITY_SHARE = 0.5
+"""The fraction of its affinity calls that a member keeps after its last calls have failed.
+
+The other calls show whether its siblings do better.
+"""
 
 LOAD_STEP = 0.25
-"""Loads that a balancer reports are up to a second old. Smaller differences would send all calls to one member."""
+"""The step to which reported loads are rounded. They are up to a second old, and must not herd calls."""
 
 SPEED_MARGIN = 0.2
-SPEED_DOUBT = 2.5
-"""A member's speed counts if the mean logarithm of its calls' durations differs from the usual one by the margin, and
-by the doubt over the root of their number. The doubt is two standard deviations for exponential durations."""
+SPEED_NOISE_THRESHOLD = 2.5
+"""The allowance for chance in a member's speed: two standard deviations for exponential durations.
 
-SPEED_CALLS = 100
+A member's speed counts if the mean logarithm of its calls' durations differs from the usual one by `SPEED_MARGIN` plus
+this value divided by the square root of their number.
+"""
+
+MAX_SPEED_SAMPLES = 100
 SPEED_HALF_LIFE_S = 15.0
-"""A speed is that of so many calls at most, and they count half after this time. So a slow member is tried again."""
+"""The half-life of speed samples, so that a slow member is tried again.
 
-FEW_SPEED_CALLS = 5
-"""With so many calls, half of a measured difference is probably chance."""
+A speed is the mean of at most `MAX_SPEED_SAMPLES` calls.
+"""
 
-LARGEST_SPEED_LOG = 3.0
-"""One call counts as at most 20 times as slow or as fast as usual."""
+SPEED_PRIOR_SAMPLES = 5
+"""The number of calls at which half of a measured difference in speed is probably chance."""
+
+MAX_SPEED_LOG = 3.0
+"""The limit for one speed sample: a call counts as at most 20 times as slow or as fast as usual."""
 
 RECENT_HALF_LIFE_S = 2.0
-MANY_CALLS = 30
-"""Calls are frequent if there are so many recent ones: about ten a second."""
+FREQUENT_CALLS_THRESHOLD = 30
+"""The number of recent calls from which calls count as frequent: about ten a second."""
 
-OWN_PART = 0.95
-"""This host is the only client if it has started this part of the service's recent calls."""
+ONLY_CLIENT_FRACTION = 0.95
+"""The fraction of a service's recent calls that this host must start to count as its only client."""
 
-MOST_REPORT_BYTES = 60_000
-"""A balancer takes requests of 64 KB. Calls that do not fit wait for the next report."""
+MAX_REPORT_BYTES = 60_000
+"""The size limit of a report. A balancer takes 64 KB; calls that do not fit wait for the next report."""
 
 _BY_SPEED = attrgetter("likely_speed_log", "used_as")
-_BY_USE = attrgetter("used_as")
+_BY_LAST_USE = attrgetter("used_as")
 
 _MASK = 2**64 - 1
 _MIXER = 0x9E3779B97F4A7C15
 
 
-class Member:
+class MemberStats:
     """One location, with what the balancer has said about it and what this process has seen."""
 
     __slots__ = (
         "capacity",
-        "ended",
-        "failed",
+        "ended_calls",
+        "failed_calls",
         "foreign_calls",
+        "hash_seed",
         "is_local",
         "likely_speed_log",
         "location",
         "other_load",
+        "reported_started_calls",
         "row",
-        "running",
-        "seed",
+        "running_calls",
         "share",
         "slowness",
         "speed_calls",
         "speed_log",
-        "started",
         "used_as",
         "weight",
     )
@@ -88,76 +103,76 @@ class Member:
     def __init__(self, location: ServiceLocation) -> None:
         """Start without calls."""
         self.location = location
-        self.seed = _hash(location.address.encode())
+        self.hash_seed = _hash(location.address.encode())
         self.capacity = 1
         self.weight = 1.0
-        """Its capacity, compared with the mean."""
+        """The member's capacity relative to the mean capacity."""
         self.share: float | None = None
-        """The balancer's; None: the full share."""
+        """The share that the balancer has set; None: the full share."""
         self.is_local = False
         self.row: int | None = None
-        self.running = 0
-        """The calls of this process."""
+        self.running_calls = 0
+        """The number of running calls from this process."""
         self.other_load = 0.0
         """The load that the calls of this host do not explain, in calls."""
         self.foreign_calls: int | None = None
-        self.started: int | None = None
-        """By its last report: the running calls of other hosts, and all calls since its start."""
-        self.ended = 0
-        self.failed = 0
-        """These two: since the last report to a balancer."""
+        self.reported_started_calls: int | None = None
+        """The member's total calls by its last report. `foreign_calls` has its running calls from other hosts."""
+        self.ended_calls = 0
+        self.failed_calls = 0
+        """The number of failed calls since the last report to a balancer. The ended calls count from then, too."""
         self.used_as = 0
-        """The number of its last call among those of the service."""
+        """The sequence number of the member's last call among this process's calls to the service."""
         self.slowness = 1.0
         self.speed_log = 0.0
         self.speed_calls = 0.0
         self.likely_speed_log = 0.0
-        """The same, but nearer to 0 the fewer calls there were."""
+        """The value of `speed_log`, shrunk towards 0 the fewer calls there were."""
 
-    def note_speed(self, log_ratio: float) -> None:
-        """Take the logarithm of a call's duration, compared with the usual one of its method."""
-        self.speed_calls = min(self.speed_calls + 1, SPEED_CALLS)
-        limited = max(-LARGEST_SPEED_LOG, min(log_ratio, LARGEST_SPEED_LOG))
+    def record_speed(self, log_ratio: float) -> None:
+        """Record the logarithm of the ratio of a call's duration to the usual duration of its method."""
+        self.speed_calls = min(self.speed_calls + 1, MAX_SPEED_SAMPLES)
+        limited = max(-MAX_SPEED_LOG, min(log_ratio, MAX_SPEED_LOG))
         self.speed_log += (limited - self.speed_log) / self.speed_calls
-        self.weigh_speed(1.0)
+        self.decay_speed(1.0)
 
-    def weigh_speed(self, factor: float) -> None:
-        """Let its calls so far count this much, and use its speed if chance does not explain it."""
+    def decay_speed(self, factor: float) -> None:
+        """Scale the weight of past calls by a factor, and use the speed only if chance does not explain it."""
         self.speed_calls *= factor
-        is_clear = (abs(self.speed_log) - SPEED_MARGIN) * math.sqrt(self.speed_calls) > SPEED_DOUBT
+        is_clear = (abs(self.speed_log) - SPEED_MARGIN) * math.sqrt(self.speed_calls) > SPEED_NOISE_THRESHOLD
         self.slowness = math.exp(self.speed_log) if is_clear else 1.0
-        self.likely_speed_log = self.speed_log * self.speed_calls / (self.speed_calls + FEW_SPEED_CALLS)
+        self.likely_speed_log = self.speed_log * self.speed_calls / (self.speed_calls + SPEED_PRIOR_SAMPLES)
 
 
-class Choice:
-    """The members of one service. The caller brings a lock; times are seconds of a monotonic clock."""
+class MemberPicker:
+    """Picks among the members of one service. The caller holds a lock; times are monotonic seconds."""
 
-    def __init__(self, service: str, host_calls: HostCalls) -> None:
+    def __init__(self, service: str, host_calls: HostCallTable) -> None:
         """Start without members."""
-        self.listed: list[Member] = []
+        self.listed_members: list[MemberStats] = []
         """The members in the balancer's last answer, in random order."""
         self.affinity_key = ""
-        self.running = 0
+        self.running_calls = 0
         self._service = service
         self._host_calls = host_calls
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
-        self._members: dict[ServiceLocation, Member] = {}
-        """The listed ones, and others that still have calls."""
+        self._members: dict[ServiceLocation, MemberStats] = {}
+        """The listed members, and others that still have calls, by location."""
         self._same_host_first = False
         self._has_own_ranking = False
-        self._report_loads = False
-        self._ejections = Ejections[Member]()
-        self._shares: dict[Member, float] = {}
+        self._all_report_load = False
+        self._ejections = EjectionTracker[MemberStats]()
+        self._fixed_shares: dict[MemberStats, float] = {}
         """The listed members that get a fixed share of the calls, whatever their load."""
-        self._by_load: list[Member] = []
-        """The other listed members."""
-        self._sorted_for: tuple[object, object] = None, None
-        self._started = 0
-        self._renewed: tuple[float, int] | None = None
+        self._load_balanced_members: list[MemberStats] = []
+        """The listed members without a fixed share, which are chosen by load."""
+        self._partitioned_for: tuple[object, object] = None, None
+        self._started_calls = 0
+        self._last_renewal: tuple[float, int] | None = None
         """The time of the last renewal, and the calls that this process had started until then."""
-        self._host_started = 0.0
-        self._service_started = 0.0
-        """These two count recent calls."""
+        self._recent_host_calls = 0.0
+        self._recent_service_calls = 0.0
+        """The decaying count of the service's recent calls. `_recent_host_calls` counts those from this host."""
         self._is_only_client = False
 
     def needs_balancer(self, *, is_short: bool, may_skip: bool) -> bool:
@@ -171,16 +186,18 @@ class Choice:
             return False
         if self._has_own_ranking:
             return True
-        if not self._report_loads:
+        if not self._all_report_load:
             return False
-        return not (may_skip and self._host_started >= MANY_CALLS and (is_short or self._is_only_client))
+        return not (
+            may_skip and self._recent_host_calls >= FREQUENT_CALLS_THRESHOLD and (is_short or self._is_only_client)
+        )
 
     def list_ejected(self, now: float) -> list[ServiceLocation]:
         """Return the members that this process has ejected, and the balancer has not."""
-        self._sort(now)
-        return [each.location for each, share in self._shares.items() if not share and each.share is None]
+        self._partition_members(now)
+        return [each.location for each, share in self._fixed_shares.items() if not share and each.share is None]
 
-    def choose(self, *, affinity: bytes | None, avoided: Collection[ServiceLocation], now: float) -> Member:
+    def choose(self, *, affinity: bytes | None, avoided: Collection[ServiceLocation], now: float) -> MemberStats:
         """Return the best one of the listed members, of which there must be some.
 
         Args:
@@ -188,14 +205,14 @@ class Choice:
             avoided: Locations that are chosen only if there are no others, the first of them rather than the last.
             now: The time.
         """
-        self._sort(now)
-        by_load, shares = self._by_load, self._shares
+        self._partition_members(now)
+        by_load, shares = self._load_balanced_members, self._fixed_shares
         if avoided:
             by_load = [each for each in by_load if each.location not in avoided]
             shares = {each: share for each, share in shares.items() if each.location not in avoided}
             if not by_load and not shares:
                 order = {location: place for place, location in enumerate(avoided)}
-                return min(self.listed, key=lambda each: order[each.location])
+                return min(self.listed_members, key=lambda each: order[each.location])
         if not by_load:
             largest = max(shares.values())
             by_load = [each for each, share in shares.items() if share == largest]
@@ -210,92 +227,96 @@ class Choice:
         best = self._find_least_loaded(by_load)
         return best if drawn is None or self._count_calls(drawn) > self._count_calls(best) else drawn
 
-    def start(self, location: ServiceLocation) -> Member:
-        """Count a call at a location, which need not be listed. `end` must follow."""
+    def start(self, location: ServiceLocation) -> MemberStats:
+        """Count a call at a location, which need not be listed. `end_call` must follow."""
         if (member := self._members.get(location)) is None:
-            member = self._members[location] = Member(location)
-        self.running += 1
-        self._started += 1
-        member.running += 1
-        member.used_as = self._started
+            member = self._members[location] = MemberStats(location)
+        self.running_calls += 1
+        self._started_calls += 1
+        member.running_calls += 1
+        member.used_as = self._started_calls
         if member.row is not None:
-            self._host_calls.write(member.row, running=member.running, started=self._started)
+            self._host_calls.publish_counts(
+                member.row, running_calls=member.running_calls, started_calls=self._started_calls
+            )
         return member
 
-    def end(self, member: Member, *, has_failed: bool | None, now: float) -> None:
+    def end_call(self, member: MemberStats, *, has_failed: bool | None, now: float) -> None:
         """Count the end of a call. `has_failed` is None if it says nothing about the member."""
-        self.running -= 1
-        member.running -= 1
+        self.running_calls -= 1
+        member.running_calls -= 1
         if member.row is not None:
-            self._host_calls.write(member.row, running=member.running, started=self._started)
+            self._host_calls.publish_counts(
+                member.row, running_calls=member.running_calls, started_calls=self._started_calls
+            )
         if has_failed is not None:
-            member.ended += 1
-            member.failed += has_failed
-            self._ejections.record(((member, FAILURE if has_failed else SUCCESS),), now=now)
+            member.ended_calls += 1
+            member.failed_calls += has_failed
+            self._ejections.record_calls(((member, FAILURE if has_failed else SUCCESS),), now=now)
 
-    def take_report(self) -> Iterator[CallCountsMsg]:
+    def collect_report(self) -> Iterator[CallCountsMsg]:
         """Yield the calls for a balancer. Each ended call is reported once."""
         size = 0
         for member in self._members.values():
-            if member.ended or member.running:
+            if member.ended_calls or member.running_calls:
                 location = member.location
                 counts = CallCountsMsg(
                     host_name=location.host_name,
                     port=location.port,
-                    ended=member.ended,
-                    failed=member.failed,
-                    running=member.running,
+                    ended=member.ended_calls,
+                    failed=member.failed_calls,
+                    running=member.running_calls,
                 )
-                if (size := size + counts.ByteSize() + 3) > MOST_REPORT_BYTES:
+                if (size := size + counts.ByteSize() + 3) > MAX_REPORT_BYTES:
                     return
-                member.ended = member.failed = 0
+                member.ended_calls = member.failed_calls = 0
                 yield counts
 
-    def take_answer(self, answer: PollServiceResponse, local_hosts: Container[str], now: float) -> None:
-        """Take the members that a balancer lists, and which of their hosts are this one."""
+    def apply_balancer_answer(self, answer: PollServiceResponse, local_hosts: Container[str], now: float) -> None:
+        """Apply a balancer's list of members. `local_hosts` has the names of this host."""
         self.affinity_key, self._same_host_first = answer.affinity_key, answer.same_host_first
-        self._ejections.margin = AFFINITY_MARGIN if self.affinity_key else MARGIN
+        self._ejections.margin = AFFINITY_MARGIN if self.affinity_key else ERROR_RATE_MARGIN
         self._has_own_ranking = answer.has_own_ranking
-        self._report_loads = all(each.reports_load for each in answer.members)
-        listed: dict[Member, MemberMsg] = {}
+        self._all_report_load = all(each.reports_load for each in answer.members)
+        listed_members: dict[MemberStats, MemberMsg] = {}
         for message in answer.members:
             location = ServiceLocation(self._service, message.host_name, message.port)
             if (member := self._members.get(location)) is None:
-                member = self._members[location] = Member(location)
+                member = self._members[location] = MemberStats(location)
             member.capacity, member.is_local = max(1, message.capacity), message.host_name in local_hosts
             member.share = message.share if message.HasField("share") else None
-            listed[member] = message
-        for member in [each for each in self._members.values() if each not in listed]:
-            self._ejections.forget(member)
-            if not member.running:
+            listed_members[member] = message
+        for member in [each for each in self._members.values() if each not in listed_members]:
+            self._ejections.forget_member(member)
+            if not member.running_calls:
                 del self._members[member.location]
-        mean_capacity = sum(each.capacity for each in listed) / max(1, len(listed))
-        for member in listed:
+        mean_capacity = sum(each.capacity for each in listed_members) / max(1, len(listed_members))
+        for member in listed_members:
             member.weight = member.capacity / mean_capacity
-        self.listed = self._random.sample(list(listed), len(listed))
-        self._sorted_for = None, None
+        self.listed_members = self._random.sample(list(listed_members), len(listed_members))
+        self._partitioned_for = None, None
         self.renew(now)
-        self._take_loads(listed)
+        self._update_loads(listed_members)
 
     def renew(self, now: float) -> None:
-        """Let time pass, and renew the claims in the host's table. Call this every few seconds."""
-        at, started = self._renewed or (now, self._started)
-        self._renewed = now, self._started
+        """Decay the statistics, and renew the claims in the host's table. Call this every few seconds."""
+        at, started = self._last_renewal or (now, self._started_calls)
+        self._last_renewal = now, self._started_calls
         self._ejections.advance(now)
-        by_address = {each.location.address: each for each in self.listed}
-        running = ((address, by_address[address].running) for address in sorted(by_address))
-        rows, others_started = self._host_calls.renew(running, started=self._started)
+        by_address = {each.location.address: each for each in self.listed_members}
+        running_by_address = ((address, by_address[address].running_calls) for address in sorted(by_address))
+        rows, others_started = self._host_calls.renew(running_by_address, started_calls=self._started_calls)
         recent, speed = 0.5 ** ((now - at) / RECENT_HALF_LIFE_S), 0.5 ** ((now - at) / SPEED_HALF_LIFE_S)
-        self._host_started = self._host_started * recent + self._started - started + others_started
-        self._service_started *= recent
+        self._recent_host_calls = self._recent_host_calls * recent + self._started_calls - started + others_started
+        self._recent_service_calls *= recent
         for member in self._members.values():
             member.row = rows.get(member.location.address)
-            member.weigh_speed(speed)
+            member.decay_speed(speed)
 
-    def _take_loads(self, listed: Mapping[Member, MemberMsg]) -> None:
+    def _update_loads(self, listed_members: Mapping[MemberStats, MemberMsg]) -> None:
         """Find the load that other hosts cause, and whether there is any."""
         is_explained = True
-        for member, message in listed.items():
+        for member, message in listed_members.items():
             foreign = max(0, message.running - self._count_host_calls(member))
             # A call that has just ended is still in the report. It is not in two reports.
             lasting = foreign if member.foreign_calls is None else min(foreign, member.foreign_calls)
@@ -303,73 +324,85 @@ class Choice:
             load = message.load_rate if has_rate else lasting / member.capacity
             member.other_load = load // LOAD_STEP * LOAD_STEP * member.capacity
             started = message.started if message.HasField("started") else None
-            if started is not None and member.started is not None:
-                self._service_started += max(0, started - member.started)
-            member.foreign_calls, member.started = foreign, started
+            if started is not None and member.reported_started_calls is not None:
+                self._recent_service_calls += max(0, started - member.reported_started_calls)
+            member.foreign_calls, member.reported_started_calls = foreign, started
             is_explained = is_explained and started is not None and not has_rate
         # One call too many is chance: of many members, some have one that has just ended twice in a row.
-        is_explained = is_explained and sum(each.other_load > 0 for each in listed) <= len(listed) // 4
-        self._is_only_client = is_explained and self._host_started >= OWN_PART * self._service_started
+        is_explained = is_explained and sum(each.other_load > 0 for each in listed_members) <= len(listed_members) // 4
+        self._is_only_client = (
+            is_explained and self._recent_host_calls >= ONLY_CLIENT_FRACTION * self._recent_service_calls
+        )
         if self._is_only_client:
-            for member in listed:
+            for member in listed_members:
                 member.other_load = 0.0
 
-    def _sort(self, now: float) -> None:
+    def _partition_members(self, now: float) -> None:
         """Sort the listed members into those with a fixed share and the others, if anything has changed."""
         ejections = self._ejections
         if ejections.shares and now >= ejections.next_probation_at:
             ejections.advance(now)
-        if self._sorted_for[0] is ejections.shares and self._sorted_for[1] is ejections.suspects:
+        if self._partitioned_for[0] is ejections.shares and self._partitioned_for[1] is ejections.suspects:
             return
-        self._sorted_for = ejections.shares, ejections.suspects
-        self._shares = {
+        self._partitioned_for = ejections.shares, ejections.suspects
+        self._fixed_shares = {
             each: min(1.0 if each.share is None else each.share, ejections.shares.get(each, 1.0))
-            for each in self.listed
+            for each in self.listed_members
             if each.share is not None or each in ejections.shares or each in ejections.suspects
         }
-        self._by_load = [each for each in self.listed if each not in self._shares]
+        self._load_balanced_members = [each for each in self.listed_members if each not in self._fixed_shares]
 
-    def _choose_by_affinity(self, value: bytes, by_load: Sequence[Member], shares: Mapping[Member, float]) -> Member:
+    def _choose_by_affinity(
+        self, value: bytes, by_load: Sequence[MemberStats], shares: Mapping[MemberStats, float]
+    ) -> MemberStats:
         """Return the first member in the value's own order that takes the call (rendezvous hashing)."""
         key = _hash(value)
-        members, most = [*by_load, *shares], None
-        for member in sorted(members, key=lambda each: _mix(key ^ each.seed)):
-            if (share := shares.get(member)) is not None and self._random.random() >= min(share, self._admit(member)):
+        members, overload_threshold = [*by_load, *shares], None
+        for member in sorted(members, key=lambda each: _mix(key ^ each.hash_seed)):
+            if (share := shares.get(member)) is not None and self._random.random() >= min(
+                share, self._get_affinity_share(member)
+            ):
                 continue
             if not self._is_full(member):
                 return member
-            if most is None:
-                most = OVERLOAD * sum(map(self._count_calls, by_load)) / sum(each.weight for each in by_load)
-            if self._count_calls(member) / member.weight <= most:
+            if overload_threshold is None:
+                overload_threshold = (
+                    AFFINITY_OVERLOAD_FACTOR
+                    * sum(map(self._count_calls, by_load))
+                    / sum(each.weight for each in by_load)
+                )
+            if self._count_calls(member) / member.weight <= overload_threshold:
                 return member
         return self._find_least_loaded(by_load)
 
-    def _admit(self, member: Member) -> float:
-        return SUSPECT_AFFINITY if member in self._ejections.suspects else 1.0
+    def _get_affinity_share(self, member: MemberStats) -> float:
+        return SUSPECT_AFFINITY_SHARE if member in self._ejections.suspects else 1.0
 
-    def _find_least_loaded(self, members: Sequence[Member]) -> Member:
+    def _find_least_loaded(self, members: Sequence[MemberStats]) -> MemberStats:
         """Return the member at which a call would end first.
 
         Of equal ones, a busy service takes the one that seems faster, which costs nothing if that is chance. A quiet
         one takes the least recently used, so that all get calls.
         """
-        if len(members) > COMPARED_MEMBERS:
+        if len(members) > MAX_COMPARED_MEMBERS:
             first = self._random.randrange(len(members))
-            members = [members[(first + step) % len(members)] for step in range(COMPARED_MEMBERS)]
+            members = [members[(first + step) % len(members)] for step in range(MAX_COMPARED_MEMBERS)]
         counts = [self._count_calls(each) for each in members]
         costs = [(count / each.weight + 1) * each.slowness for each, count in zip(members, counts, strict=True)]
         least = min(costs)
         equal = [each for each, cost in zip(members, costs, strict=True) if cost == least]
-        return min(equal, key=_BY_SPEED if 2 * sum(counts) > len(members) else _BY_USE)
+        return min(equal, key=_BY_SPEED if 2 * sum(counts) > len(members) else _BY_LAST_USE)
 
-    def _is_full(self, member: Member) -> bool:
+    def _is_full(self, member: MemberStats) -> bool:
         return max(self._count_host_calls(member) + (member.foreign_calls or 0), member.other_load) >= member.capacity
 
-    def _count_calls(self, member: Member) -> float:
+    def _count_calls(self, member: MemberStats) -> float:
         return self._count_host_calls(member) + member.other_load
 
-    def _count_host_calls(self, member: Member) -> int:
-        return member.running + (0 if member.row is None else self._host_calls.count_others(member.row))
+    def _count_host_calls(self, member: MemberStats) -> int:
+        return member.running_calls + (
+            0 if member.row is None else self._host_calls.count_other_processes_calls(member.row)
+        )
 
 
 def _hash(value: bytes) -> int:

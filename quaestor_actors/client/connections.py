@@ -21,7 +21,7 @@ L = TypeVar("L", bound=Hashable)
 CHANNEL_OPTIONS = (
     # Balancers and locations are in the same network; the environment's proxy is for other traffic.
     ("grpc.enable_http_proxy", 0),
-    # A new channel does not inherit the reconnect pause of the old one.
+    # A new channel does not inherit the reconnect backoff of the old one.
     ("grpc.use_local_subchannel_pool", 1),
     # Reconnect within a second after a server has come back. gRPC's default is up to two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
@@ -31,7 +31,7 @@ CHANNEL_OPTIONS = (
 
 @dataclass(slots=True, eq=False)
 class PooledChannel(Generic[L, C]):
-    """A channel with its location and the number of calls that use it. Only `Connections` changes it."""
+    """A channel with its location and the number of calls that use it. Only `ChannelPool` changes it."""
 
     location: L
     channel: C
@@ -40,7 +40,7 @@ class PooledChannel(Generic[L, C]):
     is_retired: bool = False
 
 
-class Connections(Generic[L, C]):
+class ChannelPool(Generic[L, C]):
     """Keeps channels open for further calls. Thread-safe."""
 
     def __init__(self, connect: Callable[[L], C], *, idle_s: float) -> None:
@@ -54,13 +54,13 @@ class Connections(Generic[L, C]):
         self._idle_s = idle_s
         # Reentrant: a garbage-collected call gives its connection back, perhaps on the thread that holds the lock.
         self._lock = threading.RLock()
-        self._current: dict[L, PooledChannel[L, C]] = {}
-        self._retired: list[PooledChannel[L, C]] = []
-        self._idle_at = -math.inf
-        """No channel has been idle for too long before this time."""
+        self._active_channels: dict[L, PooledChannel[L, C]] = {}
+        self._retired_channels: list[PooledChannel[L, C]] = []
+        self._next_idle_check_at = -math.inf
+        """The earliest time at which a channel can have been idle for too long."""
         self.is_closed = False
 
-    def take(self, location: L) -> PooledChannel[L, C]:
+    def acquire(self, location: L) -> PooledChannel[L, C]:
         """Return a connection for one call. The caller must give it back.
 
         Raises:
@@ -69,56 +69,58 @@ class Connections(Generic[L, C]):
         with self._lock:
             if self.is_closed:
                 raise ValueError("Cannot invoke RPC on closed channel!")
-            connection = self._current.get(location)
+            connection = self._active_channels.get(location)
             if connection is None:
                 connection = PooledChannel(location, self._connect(location))
-                self._current[location] = connection
+                self._active_channels[location] = connection
             connection.calls += 1
             return connection
 
-    def give_back(self, connection: PooledChannel[L, C], now: float) -> None:
+    def release(self, connection: PooledChannel[L, C], now: float) -> None:
         """Release the connection of a call that has ended."""
         with self._lock:
             connection.calls -= 1
             connection.idle_since = now
 
     def retire(self, connection: PooledChannel[L, C]) -> None:
-        """Start no more calls on a connection that failed; its running calls go on."""
+        """Start no more calls on a connection that failed; its running calls continue."""
         with self._lock:
             if connection.is_retired or self.is_closed:
                 return
             connection.is_retired = True
-            self._current.pop(connection.location)
-            self._retired.append(connection)
+            self._active_channels.pop(connection.location)
+            self._retired_channels.append(connection)
 
-    def take_unused(self, now: float) -> list[C]:
+    def remove_unused(self, now: float) -> list[C]:
         """Remove and return the channels to close: those without calls that have failed or were idle for too long."""
-        if now < self._idle_at and not self._retired:
+        if now < self._next_idle_check_at and not self._retired_channels:
             return []
         with self._lock:
-            idle = [one for one in self._current.values() if not one.calls and now - one.idle_since > self._idle_s]
+            idle = [
+                one for one in self._active_channels.values() if not one.calls and now - one.idle_since > self._idle_s
+            ]
             for connection in idle:
-                self._current.pop(connection.location)
-            oldest = min((one.idle_since for one in self._current.values() if not one.calls), default=now)
-            self._idle_at = oldest + self._idle_s
-            ended = [one for one in self._retired if not one.calls]
+                self._active_channels.pop(connection.location)
+            oldest = min((one.idle_since for one in self._active_channels.values() if not one.calls), default=now)
+            self._next_idle_check_at = oldest + self._idle_s
+            ended = [one for one in self._retired_channels if not one.calls]
             for connection in ended:
-                self._retired.remove(connection)
+                self._retired_channels.remove(connection)
             return [connection.channel for connection in (*idle, *ended)]
 
-    def take_all(self) -> list[C]:
+    def close_and_remove_all(self) -> list[C]:
         """Remove and return all channels, and close the pool."""
         with self._lock:
             self.is_closed = True
-            channels = [connection.channel for connection in (*self._current.values(), *self._retired)]
-            self._current.clear()
-            self._retired.clear()
+            channels = [connection.channel for connection in (*self._active_channels.values(), *self._retired_channels)]
+            self._active_channels.clear()
+            self._retired_channels.clear()
             return channels
 
 
-def make_balancer_connections(
+def make_balancer_pool(
     credentials: grpc.ChannelCredentials | None,
-) -> Connections[str, tuple[grpc.Channel, ServiceDiscoveryGrpcStub]]:
+) -> ChannelPool[str, tuple[grpc.Channel, ServiceDiscoveryGrpcStub]]:
     """Return a pool of synchronous channels to balancers, each with its stub, by address."""
 
     def connect(address: str) -> tuple[grpc.Channel, ServiceDiscoveryGrpcStub]:
@@ -128,4 +130,4 @@ def make_balancer_connections(
             channel = grpc.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
         return channel, ServiceDiscoveryGrpcStub(channel)
 
-    return Connections(connect, idle_s=math.inf)
+    return ChannelPool(connect, idle_s=math.inf)

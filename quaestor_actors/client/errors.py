@@ -24,15 +24,15 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
     def __init__(self, code: grpc.StatusCode, sentence: str, *facts: Any) -> None:
         """Take the status of the failed call, and the arguments of the derived class for pickling."""
         super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=sentence, debug_error_string=sentence)
-        self._sentence = sentence
-        self._facts = facts
+        self._message = sentence
+        self._pickle_arguments = facts
 
     def __str__(self) -> str:
-        return self._sentence
+        return self._message
 
     def __reduce__(self) -> tuple[type[ClientError], tuple[Any, ...]]:
         """Pickle the arguments, not the text."""
-        return type(self), self._facts
+        return type(self), self._pickle_arguments
 
     def __iter__(self) -> Iterator[Any]:
         """Return the call as a stream, which fails at its first message."""
@@ -98,7 +98,7 @@ class NotReadyError(ClientError):
     """A call with `wait_for_ready` has reached no location in time. The status code is DEADLINE_EXCEEDED."""
 
     def __init__(self, reason: str) -> None:
-        """Take what the call has last waited for."""
+        """Take a description of what the call was last waiting for."""
         sentence = f"the deadline passed before a location was ready: {reason}"
         super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, reason)
 

@@ -21,33 +21,39 @@ from itertools import islice
 from pathlib import Path
 from typing import Literal
 
-DIRECTORY = Path("/dev/shm")  # noqa: S108 - the owner and the mode of our directory in it are checked
+SHARED_MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - the owner and the mode of our directory in it are checked
 
 COLUMNS = 64
-"""Further processes see the calls of the others, but do not show their own."""
+"""The number of processes in a table. Further ones see the others' calls, but do not publish their own."""
 
 ROWS = 256
-SHARED_MEMBERS = 192
-"""Calls to further members are not shared. With so many members, two processes rarely choose the same one."""
+MAX_SHARED_MEMBERS = 192
+"""The most members whose calls are shared. With more, two processes rarely choose the same one."""
 
-MOST_CALLS = 255
-"""A cell is one byte."""
+MAX_CALLS_PER_CELL = 255
+"""The largest number of calls in a cell, which is one byte."""
 
 DEAD_AFTER_MS = 6_000
-"""A column or a row that nobody has renewed for this long is free."""
+"""The milliseconds without a renewal after which a column or a row is free."""
 
 ABANDONED_AFTER_S = 3600
-"""The next process that makes a table removes those that nobody has used for this long."""
+"""The seconds without use after which a table is removed by the next process that makes one."""
 
-_WORD: Literal["Q"] = "Q"
-_OWNERS, _RENEWED, _STARTED, _KEYS, _ROWS_RENEWED = 0, COLUMNS, 2 * COLUMNS, 3 * COLUMNS, 3 * COLUMNS + ROWS
-"""Where each list of 64-bit words begins."""
-_CELLS = 8 * (3 * COLUMNS + 2 * ROWS)
-_SIZE = _CELLS + ROWS * COLUMNS
+_WORD_FORMAT: Literal["Q"] = "Q"
+_OWNERS_OFFSET, _RENEWED_OFFSET, _STARTED_OFFSET, _KEYS_OFFSET, _ROWS_RENEWED_OFFSET = (
+    0,
+    COLUMNS,
+    2 * COLUMNS,
+    3 * COLUMNS,
+    3 * COLUMNS + ROWS,
+)
+"""The offsets at which the lists of 64-bit words begin."""
+_CELLS_BYTE_OFFSET = 8 * (3 * COLUMNS + 2 * ROWS)
+_TABLE_BYTES = _CELLS_BYTE_OFFSET + ROWS * COLUMNS
 
 
-class HostCalls:
-    """This process's view of one table. Without shared memory, it knows no other calls. The caller brings a lock."""
+class HostCallTable:
+    """This process's view of one table. Without shared memory, it sees no other calls. The caller holds a lock."""
 
     def __init__(self, name: str) -> None:
         """Open nothing yet. Processes that give the same name share a table."""
@@ -56,120 +62,126 @@ class HostCalls:
         self._path: Path | None = None
         self._inode = 0
         self._memory: mmap.mmap | None = None
-        self._words = memoryview(b"").cast(_WORD)
+        self._words = memoryview(b"").cast(_WORD_FORMAT)
         self._column: int | None = None
-        self._started_before: dict[int, int] = {}
+        self._previous_start_counts: dict[int, int] = {}
         """The other processes' numbers of started calls at the last renewal."""
 
-    def count_others(self, row: int) -> int:
+    def count_other_processes_calls(self, row: int) -> int:
         """Return the running calls of the other processes at the member of a row."""
         if (memory := self._memory) is None:
             return 0
-        start = _CELLS + row * COLUMNS
+        start = _CELLS_BYTE_OFFSET + row * COLUMNS
         cells = memory[start : start + COLUMNS]
         return sum(cells) - (0 if self._column is None else cells[self._column])
 
-    def write(self, row: int, *, running: int, started: int) -> None:
-        """Show this process's running calls at one member, and all calls that it has started."""
+    def publish_counts(self, row: int, *, running_calls: int, started_calls: int) -> None:
+        """Publish this process's running calls at one member, and the number of all calls that it has started."""
         if self._memory is not None and (column := self._column) is not None:
-            self._memory[_CELLS + row * COLUMNS + column] = min(running, MOST_CALLS)
-            self._words[_STARTED + column] = started
+            self._memory[_CELLS_BYTE_OFFSET + row * COLUMNS + column] = min(running_calls, MAX_CALLS_PER_CELL)
+            self._words[_STARTED_OFFSET + column] = started_calls
 
-    def renew(self, members: Iterable[tuple[str, int]], *, started: int) -> tuple[dict[str, int], int]:
+    def renew(self, members: Iterable[tuple[str, int]], *, started_calls: int) -> tuple[dict[str, int], int]:
         """Claim a column and the members' rows again.
 
         Args:
             members: The address of each one, with this process's running calls there.
-            started: All calls that this process has started.
+            started_calls: All calls that this process has started.
 
         Returns:
             The rows by address, and how many calls the other processes have started since the last renewal.
         """
-        if (memory := self._open()) is None:
+        if (memory := self._open_table()) is None:
             return {}, 0
         now_ms = int(time.monotonic() * 1000)
         self._claim_column(memory, now_ms)
         rows, cells = {}, bytearray(ROWS)
-        for address, running in islice(members, SHARED_MEMBERS):
+        for address, running_calls in islice(members, MAX_SHARED_MEMBERS):
             if (row := self._claim_row(address, now_ms)) is not None:
-                rows[address], cells[row] = row, min(running, MOST_CALLS)
+                rows[address], cells[row] = row, min(running_calls, MAX_CALLS_PER_CELL)
         words = self._words
         if self._column is not None:
-            memory[_CELLS + self._column :: COLUMNS] = cells
-            words[_STARTED + self._column] = started
-        before = self._started_before
-        owners = ((words[_OWNERS + column], column) for column in range(COLUMNS) if column != self._column)
-        self._started_before = {owner: words[_STARTED + column] for owner, column in owners if owner}
-        return rows, sum(max(0, count - before.get(owner, count)) for owner, count in self._started_before.items())
+            memory[_CELLS_BYTE_OFFSET + self._column :: COLUMNS] = cells
+            words[_STARTED_OFFSET + self._column] = started_calls
+        before = self._previous_start_counts
+        owners = ((words[_OWNERS_OFFSET + column], column) for column in range(COLUMNS) if column != self._column)
+        self._previous_start_counts = {owner: words[_STARTED_OFFSET + column] for owner, column in owners if owner}
+        return rows, sum(
+            max(0, count - before.get(owner, count)) for owner, count in self._previous_start_counts.items()
+        )
 
     def close(self) -> None:
         """Free the column, and remove the table if no other process has one. The next renewal opens it again."""
         if (memory := self._memory) is None:
             return
-        if self._column is not None and self._words[_OWNERS + self._column] == self._owner:
+        if self._column is not None and self._words[_OWNERS_OFFSET + self._column] == self._owner:
             self._free_column(memory, self._column)
-        if self._path is not None and not any(self._words[_OWNERS : _OWNERS + COLUMNS]):
+        if self._path is not None and not any(self._words[_OWNERS_OFFSET : _OWNERS_OFFSET + COLUMNS]):
             with suppress(OSError):
                 self._path.unlink()
-        self._unmap()
+        self._unmap_table()
 
     def _claim_column(self, memory: mmap.mmap, now_ms: int) -> None:
         words = self._words
-        if self._column is not None and words[_OWNERS + self._column] != self._owner:
+        if self._column is not None and words[_OWNERS_OFFSET + self._column] != self._owner:
             self._column = None
         for column in range(COLUMNS):
-            if words[_OWNERS + column] and column != self._column and _is_dead(words[_RENEWED + column], now_ms):
+            if (
+                words[_OWNERS_OFFSET + column]
+                and column != self._column
+                and _is_dead(words[_RENEWED_OFFSET + column], now_ms)
+            ):
                 self._free_column(memory, column)
-        if self._column is None and (free := [each for each in range(COLUMNS) if not words[_OWNERS + each]]):
+        if self._column is None and (free := [each for each in range(COLUMNS) if not words[_OWNERS_OFFSET + each]]):
             # At random, so that processes that start together rarely take the same one.
             self._column = secrets.choice(free)
         if self._column is not None:
-            words[_RENEWED + self._column] = now_ms
-            words[_OWNERS + self._column] = self._owner
+            words[_RENEWED_OFFSET + self._column] = now_ms
+            words[_OWNERS_OFFSET + self._column] = self._owner
 
     def _free_column(self, memory: mmap.mmap, column: int) -> None:
-        memory[_CELLS + column :: COLUMNS] = bytes(ROWS)
-        self._words[_OWNERS + column] = 0
+        memory[_CELLS_BYTE_OFFSET + column :: COLUMNS] = bytes(ROWS)
+        self._words[_OWNERS_OFFSET + column] = 0
 
     def _claim_row(self, address: str, now_ms: int) -> int | None:
         """Return the first row after the address's hash that has the address, or else the first free one."""
         words, key = self._words, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
-        row = next((each % ROWS for each in range(key, key + ROWS) if words[_KEYS + each % ROWS] == key), None)
+        row = next((each % ROWS for each in range(key, key + ROWS) if words[_KEYS_OFFSET + each % ROWS] == key), None)
         if row is None:
             rows = (each % ROWS for each in range(key, key + ROWS))
-            row = next((each for each in rows if _is_dead(words[_ROWS_RENEWED + each], now_ms)), None)
+            row = next((each for each in rows if _is_dead(words[_ROWS_RENEWED_OFFSET + each], now_ms)), None)
         if row is not None:
-            words[_ROWS_RENEWED + row], words[_KEYS + row] = now_ms, key
+            words[_ROWS_RENEWED_OFFSET + row], words[_KEYS_OFFSET + row] = now_ms, key
         return row
 
-    def _open(self) -> mmap.mmap | None:
+    def _open_table(self) -> mmap.mmap | None:
         """Return the table, opened anew if its file was removed; None: there is no usable shared memory."""
         with suppress(OSError):
             if self._memory is not None and self._path is not None and self._path.stat().st_ino == self._inode:
                 os.utime(self._path)
                 return self._memory
-        self._unmap()
+        self._unmap_table()
         with suppress(OSError):
-            self._map(_make_directory())
+            self._map_table(_make_directory())
         return self._memory
 
-    def _map(self, directory: Path) -> None:
+    def _map_table(self, directory: Path) -> None:
         # The same address is another server in another network namespace.
         name = f"{Path('/proc/self/ns/net').stat().st_ino} {self._name}"
         path = directory / f"calls-1-{blake2b(name.encode(), digest_size=16).hexdigest()}"
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:
-            if os.fstat(descriptor).st_size < _SIZE:
+            if os.fstat(descriptor).st_size < _TABLE_BYTES:
                 # A write to a page that a full file system cannot provide would kill the process.
-                os.posix_fallocate(descriptor, 0, _SIZE)
+                os.posix_fallocate(descriptor, 0, _TABLE_BYTES)
                 _remove_abandoned(directory)
             self._path, self._inode = path, os.fstat(descriptor).st_ino
-            self._memory = mmap.mmap(descriptor, _SIZE)
-            self._words = memoryview(self._memory).cast(_WORD)
+            self._memory = mmap.mmap(descriptor, _TABLE_BYTES)
+            self._words = memoryview(self._memory).cast(_WORD_FORMAT)
         finally:
             os.close(descriptor)
 
-    def _unmap(self) -> None:
+    def _unmap_table(self) -> None:
         memory, self._memory, self._column = self._memory, None, None
         if memory is not None:
             self._words.release()
@@ -186,7 +198,7 @@ def _make_directory() -> Path:
     Raises:
         OSError: It cannot be made, or somebody else could change it.
     """
-    directory = DIRECTORY / f"quaestor-calls-{os.geteuid()}"
+    directory = SHARED_MEMORY_DIRECTORY / f"quaestor-calls-{os.geteuid()}"
     with suppress(FileExistsError):
         directory.mkdir(mode=0o700)
     found = directory.lstat()

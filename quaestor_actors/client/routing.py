@@ -13,8 +13,8 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import grpc
 
-from quaestor_actors.client.choice import Member
-from quaestor_actors.client.connections import Connections, PooledChannel
+from quaestor_actors.client.choice import MemberStats
+from quaestor_actors.client.connections import ChannelPool, PooledChannel
 from quaestor_actors.client.errors import (
     BalancersUnavailableError,
     ClientError,
@@ -27,49 +27,49 @@ from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.service_watch import ServiceWatches, WatchState
 from quaestor_actors.util.server_errors import SERVER_ERRORS
 
-LOOK_AGAIN_S = 0.15
-"""The pause after there was no location, or only those where the call has failed.
+REDISCOVERY_DELAY_S = 0.15
+"""The delay before the next search, if there was no location or only those where the call has failed.
 
 The successor of a member may serve a moment before balancers know it.
 """
 
-AVOIDED_S = 1.0
+AVOID_LOCATION_S = 1.0
 """For how long calls avoid a location where no server answered. Meanwhile, balancers notice it, too."""
 
-DISCOVERY_PART = 0.25
-"""The part of its time that a call gives to a balancer, if the channel knows the last locations."""
+DISCOVERY_TIME_FRACTION = 0.25
+"""The fraction of its timeout that a call gives to a balancer, if the channel knows the last locations."""
 
-SILENCE_S = 2.0
-"""After no balancer has answered a call's question, calls ask none for this long."""
+SKIP_BALANCERS_S = 2.0
+"""The seconds for which calls ask no balancer after none has answered."""
 
-LONG = 10
-"""A call is long if it usually takes this many times as long as a question to a balancer."""
+LONG_CALL_FACTOR = 10
+"""The ratio of a call's usual duration to that of a question to a balancer from which the call is long."""
 
-COMPARE_EVERY_S = 1.0
-"""How often a short call asks a balancer nevertheless, which tells how long a question takes."""
+BALANCER_PROBE_INTERVAL_S = 1.0
+"""The interval at which a short call asks a balancer anyway, to measure how long a question takes."""
 
-USUAL_CALLS = 200
-"""The usual duration of a method is that of so many calls."""
+DURATION_WINDOW_CALLS = 200
+"""The number of calls over which the usual duration of a method is averaged."""
 
 C = TypeVar("C")
 
 
-class Ask(NamedTuple):
-    """Call `pick` of the balancers, and send its location or throw its error."""
+class AskBalancer(NamedTuple):
+    """A step for the channel: call `pick` of the balancers, and send its location or throw its error."""
 
     avoid: dict[ServiceLocation, None]
     timeout_s: float | None
 
 
-class Wait(NamedTuple):
-    """Wait for this time, or until the future is done."""
+class WaitStep(NamedTuple):
+    """A step for the channel: wait for this time, or until the future is done."""
 
     seconds: float
     until: Future[None] | None = None
 
 
-class Pace:
-    """How long something usually takes. Threads need no lock: a lost measurement does not matter."""
+class UsualDuration:
+    """An estimate of how long an operation usually takes. It needs no lock: a lost measurement is harmless."""
 
     def __init__(self) -> None:
         """Start without a measurement."""
@@ -77,64 +77,66 @@ class Pace:
         self._mean_log = 0.0
         self._count = 0
 
-    def took(self, duration_s: float) -> float:
+    def record_duration(self, duration_s: float) -> float:
         """Record a measurement, and return the logarithm of its ratio to the geometric mean.
 
-        The usual time is one that three of ten measurements do not reach: the others may have waited for a processor.
+        The usual time is one that three of ten measurements do not reach: the others may have waited for a CPU.
         """
         self._usual_s = self._usual_s * (1.2 if duration_s > self._usual_s else 0.65) or duration_s
         log = math.log(max(duration_s, 1e-9))
-        self._count = min(self._count + 1, USUAL_CALLS)
+        self._count = min(self._count + 1, DURATION_WINDOW_CALLS)
         self._mean_log += (log - self._mean_log) / self._count
         return log - self._mean_log
 
-    def is_long_beside(self, question: Pace) -> bool:
+    def is_long_compared_to(self, question: UsualDuration) -> bool:
         """Return whether a question to a balancer is a small part of such a call."""
-        return self._usual_s >= LONG * question._usual_s
+        return self._usual_s >= LONG_CALL_FACTOR * question._usual_s
 
 
-class Preference:
+class LocationPreference:
     """The location that calls stay with for a while, and those that they avoid.
 
-    Balancers go on naming a location for a moment after its server has ended, perhaps as the best one. If each call had
+    Balancers keep naming a location for a moment after its server has ended, perhaps as the best one. If each call had
     to find that out, it would lose its tries. This class only assigns, so threads need no lock.
     """
 
     def __init__(self, stick_s: float) -> None:
         """Stay with a location for this long; 0: choose a new one for each call."""
         self._stick_s = stick_s
-        self._chosen: tuple[ServiceLocation, float] | None = None
-        self._failed: dict[ServiceLocation, float] = {}
+        self._sticky_location: tuple[ServiceLocation, float] | None = None
+        self._failure_times: dict[ServiceLocation, float] = {}
         """The times of the last failures, the oldest first."""
 
-    def get(self, now: float) -> ServiceLocation | None:
+    def get_sticky_location(self, now: float) -> ServiceLocation | None:
         """Return the location to stay with, or None."""
-        chosen = self._chosen
+        chosen = self._sticky_location
         return chosen[0] if chosen is not None and now < chosen[1] else None
 
-    def choose(self, location: ServiceLocation, now: float) -> None:
+    def stick_to(self, location: ServiceLocation, now: float) -> None:
         """Stay with this location from now on."""
-        self._chosen = (location, now + self._stick_s)
+        self._sticky_location = (location, now + self._stick_s)
 
-    def leave(self, location: ServiceLocation) -> None:
+    def unstick(self, location: ServiceLocation) -> None:
         """Stop staying with a location."""
-        chosen = self._chosen
+        chosen = self._sticky_location
         if chosen is not None and chosen[0] == location:
-            self._chosen = None
+            self._sticky_location = None
 
-    def drop(self, location: ServiceLocation, now: float) -> None:
+    def avoid_location(self, location: ServiceLocation, now: float) -> None:
         """Avoid a location where no server answered, and stop staying with it."""
-        self.leave(location)
-        others = {other: at for other, at in self._failed.items() if other != location and now < at + AVOIDED_S}
-        self._failed = {**others, location: now}
+        self.unstick(location)
+        others = {
+            other: at for other, at in self._failure_times.items() if other != location and now < at + AVOID_LOCATION_S
+        }
+        self._failure_times = {**others, location: now}
 
-    def avoided(self, now: float) -> dict[ServiceLocation, None]:
+    def list_avoided(self, now: float) -> dict[ServiceLocation, None]:
         """Return the locations that failed lately, the last one at the end."""
-        return {location: None for location, at in self._failed.items() if now < at + AVOIDED_S}
+        return {location: None for location, at in self._failure_times.items() if now < at + AVOID_LOCATION_S}
 
 
-class Attempts:
-    """The tries of one call."""
+class RetryBudget:
+    """The state that all tries of one call share: the remaining tries, the deadline, and failed locations."""
 
     def __init__(
         self,
@@ -143,7 +145,7 @@ class Attempts:
         timeout_s: float | None,
         metadata: Iterable[tuple[str, Any]] | None = None,
         wait_for_ready: bool | None = False,
-        pace: Pace | None = None,
+        usual_duration: UsualDuration | None = None,
         can_repeat: bool = True,
     ) -> None:
         """Begin the call now.
@@ -151,27 +153,27 @@ class Attempts:
         Args:
             max_tries: The most tries that reach a server.
             timeout_s: For all of them; None: there is none.
-            metadata: That of the call.
+            metadata: The metadata of the call.
             wait_for_ready: The call waits for a location that it can reach.
-            pace: That of a method whose duration depends on the server alone; None for streams.
+            usual_duration: The usual duration of a method whose duration depends on the server alone; None for streams.
             can_repeat: False for a stream of requests, which a try uses up even if it reaches no server.
         """
-        self._left = max_tries
+        self._remaining_tries = max_tries
         self._deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
         self._can_repeat = can_repeat
         self.metadata = metadata
         self.waits_for_ready = bool(wait_for_ready)
-        self.pace = pace
-        self.failed: dict[ServiceLocation, None] = {}
+        self.usual_duration = usual_duration
+        self.failed_locations: dict[ServiceLocation, None] = {}
         """The locations at which the call failed, in this order."""
-        self.obstacle: ClientError | str = ""
-        """What the call has last waited for."""
+        self.last_obstacle: ClientError | str = ""
+        """The error or condition that the call was last waiting on."""
 
-    def remaining_s(self, now: float) -> float | None:
+    def compute_remaining_s(self, now: float) -> float | None:
         """Return the rest of the call's timeout, at least 0; None: there is no timeout."""
         return None if math.isinf(self._deadline) else max(0.0, self._deadline - now)
 
-    def limit_s(self, seconds: float, now: float) -> float:
+    def clamp_to_deadline(self, seconds: float, now: float) -> float:
         """Return this time, or the rest of the call's timeout if that is shorter."""
         return min(seconds, max(0.0, self._deadline - now))
 
@@ -179,21 +181,21 @@ class Attempts:
         """Raise the error of a call whose time has passed without a location that it could reach."""
         if now < self._deadline:
             return
-        if isinstance(self.obstacle, BalancersUnavailableError | DiscoveryTimeoutError):
-            raise DiscoveryTimeoutError(self.obstacle.failures)
-        raise NotReadyError(str(self.obstacle)) if self.obstacle else DiscoveryTimeoutError(())
+        if isinstance(self.last_obstacle, BalancersUnavailableError | DiscoveryTimeoutError):
+            raise DiscoveryTimeoutError(self.last_obstacle.failures)
+        raise NotReadyError(str(self.last_obstacle)) if self.last_obstacle else DiscoveryTimeoutError(())
 
-    def may_look_again(self, error: ClientError, now: float) -> bool:
-        """Record that there was no location, and return whether to look again after a pause."""
-        self.obstacle = error
+    def may_retry_discovery(self, error: ClientError, now: float) -> bool:
+        """Record that there was no location, and return whether to search again after a delay."""
+        self.last_obstacle = error
         if self.waits_for_ready:
             return True
-        self._left -= 1
-        return isinstance(error, NoLocationError) and self._left > 0 and self.has_time_to_pause(now)
+        self._remaining_tries -= 1
+        return isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_to_wait(now)
 
-    def has_time_to_pause(self, now: float) -> bool:
+    def has_time_to_wait(self, now: float) -> bool:
         """Return whether the call can wait for another location."""
-        return now + LOOK_AGAIN_S < self._deadline
+        return now + REDISCOVERY_DELAY_S < self._deadline
 
     def may_try_again(self, code: grpc.StatusCode, details: str | None, location: ServiceLocation) -> bool:
         """Record a try that failed without any response message, and return whether to try again.
@@ -202,25 +204,25 @@ class Attempts:
         """
         if code is not grpc.StatusCode.UNAVAILABLE or not self._can_repeat:
             return False
-        self.failed.pop(location, None)
-        self.failed[location] = None
-        self.obstacle = details or code.name
-        if self.waits_for_ready and _is_unreached(details or "", location):
+        self.failed_locations.pop(location, None)
+        self.failed_locations[location] = None
+        self.last_obstacle = details or code.name
+        if self.waits_for_ready and _is_connect_failure(details or "", location):
             return True
-        self._left -= 1
-        return self._left > 0 and time.monotonic() < self._deadline
+        self._remaining_tries -= 1
+        return self._remaining_tries > 0 and time.monotonic() < self._deadline
 
 
-def _is_unreached(details: str, location: ServiceLocation) -> bool:
+def _is_connect_failure(details: str, location: ServiceLocation) -> bool:
     """Return whether gRPC says that it has no connection. A server that passes such a text on names another port."""
     return details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
 
 
-class Try(NamedTuple, Generic[C]):
-    """One try of a call. The channel must pass it to `Router.end`."""
+class CallTry(NamedTuple, Generic[C]):
+    """One try of a call. The channel must pass it to `Router.end_try`."""
 
     connection: PooledChannel[ServiceLocation, C]
-    member: Member
+    member: MemberStats
     began_at: float
 
 
@@ -231,139 +233,155 @@ class Router(Generic[C]):
         self,
         service: str,
         watches: ServiceWatches,
-        connections: Connections[ServiceLocation, C],
+        connections: ChannelPool[ServiceLocation, C],
         *,
         stick_s: float,
         may_skip_balancer: bool,
     ) -> None:
         """Route calls to a service. `may_skip_balancer` is the argument `xds` of the channels."""
         self.service = service
-        self.watch = watches.find(service)
+        self.watch = watches.get_or_create(service)
         self.connections = connections
         self._watches = watches
-        self._preference = Preference(stick_s)
+        self._preference = LocationPreference(stick_s)
         self._may_skip_balancer = may_skip_balancer
-        self._question = Pace()
-        self._compare_at = 0.0
-        self._silent_until = 0.0
+        self._discovery_duration = UsualDuration()
+        self._next_probe_at = 0.0
+        self._skip_balancers_until = 0.0
 
-    def route(self, attempts: Attempts) -> Generator[Ask | Wait, ServiceLocation | None, Try[C]]:
+    def route(self, attempts: RetryBudget) -> Generator[AskBalancer | WaitStep, ServiceLocation | None, CallTry[C]]:
         """Return the next try of a call.
 
         Raises:
             ClientError: There is no location.
             ValueError: The channel or its balancers are closed.
         """
-        has_paused = False
+        has_waited = False
         while True:
             now = time.monotonic()
-            if self.connections.is_closed or self._watches.closed.is_set():
+            if self.connections.is_closed or self._watches.closed_event.is_set():
                 raise ValueError("Cannot invoke RPC on closed channel!")
             attempts.check_deadline(now)
-            self.watch.use(now)
-            location = None if self.watch.choice.affinity_key else self._preference.get(now)
-            if location is None or location in attempts.failed:
+            self.watch.keep_active(now)
+            location = None if self.watch.picker.affinity_key else self._preference.get_sticky_location(now)
+            if location is None or location in attempts.failed_locations:
                 try:
-                    location = yield from self._find(attempts)
+                    location = yield from self._find_location(attempts)
                 except ClientError as error:
-                    if not attempts.may_look_again(error, time.monotonic()):
+                    if not attempts.may_retry_discovery(error, time.monotonic()):
                         raise
-                    yield Wait(attempts.limit_s(LOOK_AGAIN_S, time.monotonic()))
+                    yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
                     continue
-                if location in attempts.failed and not has_paused:
-                    has_paused = True
-                    if attempts.waits_for_ready or attempts.has_time_to_pause(now):
-                        yield Wait(attempts.limit_s(LOOK_AGAIN_S, time.monotonic()))
+                if location in attempts.failed_locations and not has_waited:
+                    has_waited = True
+                    if attempts.waits_for_ready or attempts.has_time_to_wait(now):
+                        yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
                         continue
-                self._preference.choose(location, now)
-            return self._begin(location)
+                self._preference.stick_to(location, now)
+            return self._begin_try(location)
 
-    def end(self, attempt: Try[C], code: grpc.StatusCode | None, pace: Pace | None = None) -> None:
+    def end_try(
+        self, attempt: CallTry[C], code: grpc.StatusCode | None, usual_duration: UsualDuration | None = None
+    ) -> None:
         """Count the end of a try. It closes nothing, because gRPC's threads may call it.
 
         Args:
             attempt: The try.
-            code: Its status; None: it has none, because the caller has cancelled it or made a mistake.
-            pace: As in `Attempts`.
+            code: Its status; None: it has none, because the caller has cancelled it or made an error.
+            usual_duration: As in `RetryBudget`.
         """
         now, connection = time.monotonic(), attempt.connection
         has_failed = None if code is None or code is grpc.StatusCode.CANCELLED else code in SERVER_ERRORS
-        speed_log = pace.took(now - attempt.began_at) if pace is not None and code is grpc.StatusCode.OK else None
+        speed_log = (
+            usual_duration.record_duration(now - attempt.began_at)
+            if usual_duration is not None and code is grpc.StatusCode.OK
+            else None
+        )
         self.watch.end_call(attempt.member, has_failed=has_failed, speed_log=speed_log, now=now)
         if code is grpc.StatusCode.UNAVAILABLE:
-            self._preference.drop(connection.location, now)
+            self._preference.avoid_location(connection.location, now)
             self.connections.retire(connection)
         elif has_failed:
-            self._preference.leave(connection.location)
-        self.connections.give_back(connection, now)
+            self._preference.unstick(connection.location)
+        self.connections.release(connection, now)
 
-    def _begin(self, location: ServiceLocation) -> Try[C]:
+    def _begin_try(self, location: ServiceLocation) -> CallTry[C]:
         with self.watch.lock:
-            member = self.watch.choice.start(location)
+            member = self.watch.picker.start(location)
         try:
-            return Try(self.connections.take(location), member, time.monotonic())
+            return CallTry(self.connections.acquire(location), member, time.monotonic())
         except BaseException:
             self.watch.end_call(member, has_failed=None, speed_log=None, now=time.monotonic())
             raise
 
-    def _find(self, attempts: Attempts) -> Generator[Ask | Wait, ServiceLocation | None, ServiceLocation]:
+    def _find_location(
+        self, attempts: RetryBudget
+    ) -> Generator[AskBalancer | WaitStep, ServiceLocation | None, ServiceLocation]:
         """Return the best location: by a balancer if it knows better and answers, or else by the last members."""
-        watch, choice = self.watch, self.watch.choice
+        watch, choice = self.watch, self.watch.picker
         if watch.state is WatchState.STARTING:
             yield from self._await_members(attempts)
         now = time.monotonic()
-        avoided = self._preference.avoided(now) | attempts.failed
+        avoided = self._preference.list_avoided(now) | attempts.failed_locations
         is_current = watch.state is WatchState.CURRENT
-        if not choice.listed or (is_current and now >= self._silent_until and self._needs_balancer(attempts, now)):
+        if not choice.listed_members or (
+            is_current and now >= self._skip_balancers_until and self._needs_balancer(attempts, now)
+        ):
             with watch.lock:
                 ejected = dict.fromkeys(choice.list_ejected(now))
-            remaining_s = attempts.remaining_s(now)
-            timeout_s = remaining_s * DISCOVERY_PART if choice.listed and remaining_s is not None else remaining_s
+            remaining_s = attempts.compute_remaining_s(now)
+            timeout_s = (
+                remaining_s * DISCOVERY_TIME_FRACTION
+                if choice.listed_members and remaining_s is not None
+                else remaining_s
+            )
             try:
-                location = yield Ask(ejected | avoided, timeout_s)
+                location = yield AskBalancer(ejected | avoided, timeout_s)
             except (BalancersUnavailableError, DiscoveryTimeoutError):
-                if not choice.listed:
+                if not choice.listed_members:
                     raise
-                self._silent_until = time.monotonic() + SILENCE_S
+                self._skip_balancers_until = time.monotonic() + SKIP_BALANCERS_S
             else:
-                assert location is not None  # noqa: S101 - the answer to an `Ask`
-                self._question.took(time.monotonic() - now)
+                assert location is not None  # noqa: S101 - the answer to an `AskBalancer`
+                self._discovery_duration.record_duration(time.monotonic() - now)
                 return location
         with watch.lock:
-            if not choice.listed:
+            if not choice.listed_members:
                 raise NoLocationError(self.service, self._watches.scope)
-            affinity = _find_value(attempts.metadata, choice.affinity_key) if choice.affinity_key else None
+            affinity = _find_metadata_value(attempts.metadata, choice.affinity_key) if choice.affinity_key else None
             return choice.choose(affinity=affinity, avoided=avoided, now=now).location
 
-    def _await_members(self, attempts: Attempts) -> Generator[Wait, ServiceLocation | None, None]:
+    def _await_members(self, attempts: RetryBudget) -> Generator[WaitStep, ServiceLocation | None, None]:
         """Wait for the first answer of a watch that has just started."""
         watch, watches, now = self.watch, self._watches, time.monotonic()
         update = watch.next_update
-        limit_s = attempts.limit_s(watches.timeout_s * (len(watches.addresses) + 1), now)
-        if watch.choice.listed and (remaining_s := attempts.remaining_s(now)) is not None:
-            limit_s = min(limit_s, remaining_s * DISCOVERY_PART)
+        limit_s = attempts.clamp_to_deadline(watches.timeout_s * (len(watches.addresses) + 1), now)
+        if watch.picker.listed_members and (remaining_s := attempts.compute_remaining_s(now)) is not None:
+            limit_s = min(limit_s, remaining_s * DISCOVERY_TIME_FRACTION)
         if watch.state is WatchState.STARTING:
-            yield Wait(limit_s, update)
-        if watch.choice.listed:
+            yield WaitStep(limit_s, update)
+        if watch.picker.listed_members:
             return
         if watch.state is WatchState.FAILING and {each.reason for each in watch.failures} == {TOO_SLOW}:
             # Another question would take as long again.
             raise BalancersUnavailableError(watch.failures)
-        if attempts.remaining_s(time.monotonic()) == 0:
-            raise DiscoveryTimeoutError(watches.list_silent())
+        if attempts.compute_remaining_s(time.monotonic()) == 0:
+            raise DiscoveryTimeoutError(watches.list_timeout_failures())
 
-    def _needs_balancer(self, attempts: Attempts, now: float) -> bool:
-        choice, may_skip = self.watch.choice, self._may_skip_balancer
+    def _needs_balancer(self, attempts: RetryBudget, now: float) -> bool:
+        choice, may_skip = self.watch.picker, self._may_skip_balancer
         if not choice.needs_balancer(is_short=False, may_skip=may_skip):
             return False
-        is_short = attempts.pace is not None and not attempts.pace.is_long_beside(self._question)
-        if is_short and now < self._compare_at:
+        is_short = attempts.usual_duration is not None and not attempts.usual_duration.is_long_compared_to(
+            self._discovery_duration
+        )
+        if is_short and now < self._next_probe_at:
             return choice.needs_balancer(is_short=True, may_skip=may_skip)
-        self._compare_at = now + COMPARE_EVERY_S
+        self._next_probe_at = now + BALANCER_PROBE_INTERVAL_S
         return True
 
 
-def _find_value(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:
+def _find_metadata_value(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:
     """Return the values of a key, joined as gRPC does for its own hashing; None: there are none."""
     names = key, key.encode()
     values = [value.encode() if isinstance(value, str) else value for name, value in metadata or () if name in names]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import grpc
 
 from quaestor_actors.client.connections import CHANNEL_OPTIONS
-from quaestor_actors.client.service_location import ServiceLocation, locations_of
+from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
@@ -55,9 +55,9 @@ class ServiceDiscovery:
         Raises:
             grpc.RpcError: The balancer did not answer within `TIMEOUT_S`.
         """
-        with self._channel() as channel:
-            response = ServiceDiscoveryGrpcStub(channel).DiscoverServices(self._request(), timeout=TIMEOUT_S)
-        yield from locations_of(response)
+        with self._open_channel() as channel:
+            response = ServiceDiscoveryGrpcStub(channel).DiscoverServices(self._build_request(), timeout=TIMEOUT_S)
+        yield from parse_locations(response)
 
     def discover_top_services(self) -> Iterator[ServiceLocation]:
         """Yield the healthy locations of the service, the least loaded first, possibly none.
@@ -65,14 +65,14 @@ class ServiceDiscovery:
         Raises:
             grpc.RpcError: The balancer did not answer within `TIMEOUT_S`.
         """
-        with self._channel() as channel:
-            response = ServiceDiscoveryGrpcStub(channel).DiscoverTopServices(self._request(), timeout=TIMEOUT_S)
-        yield from locations_of(response)
+        with self._open_channel() as channel:
+            response = ServiceDiscoveryGrpcStub(channel).DiscoverTopServices(self._build_request(), timeout=TIMEOUT_S)
+        yield from parse_locations(response)
 
-    def _request(self) -> DiscoverServicesRequest:
+    def _build_request(self) -> DiscoverServicesRequest:
         return DiscoverServicesRequest(scope=self.scope, service_name=self.service_name, max_count=self.max_count)
 
-    def _channel(self) -> grpc.Channel:
+    def _open_channel(self) -> grpc.Channel:
         # Only the address matters here, so the service name is empty.
         address = ServiceLocation("", self.host_name, self.port_nr).address
         if self.ssl_channel_credentials is None:

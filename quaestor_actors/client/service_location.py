@@ -21,7 +21,7 @@ class ServiceLocation:
         return f"[{self.host_name}]:{self.port}" if ":" in self.host_name else f"{self.host_name}:{self.port}"
 
 
-def locations_of(response: DiscoverServicesResponse) -> tuple[ServiceLocation, ...]:
+def parse_locations(response: DiscoverServicesResponse) -> tuple[ServiceLocation, ...]:
     """Return the locations of a balancer's answer, in the same order."""
     return tuple(
         ServiceLocation(location.service_name, location.host_name, location.port)

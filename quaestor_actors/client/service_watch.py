@@ -20,42 +20,46 @@ from functools import lru_cache, partial
 
 import grpc
 
-from quaestor_actors.client.choice import Choice, Member
-from quaestor_actors.client.connections import make_balancer_connections
+from quaestor_actors.client.choice import MemberPicker, MemberStats
+from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
-from quaestor_actors.client.host_calls import HostCalls
-from quaestor_actors.client.rotation import TOO_SLOW, Question, Rotation
+from quaestor_actors.client.host_calls import HostCallTable
+from quaestor_actors.client.rotation import TOO_SLOW, BalancerRotation, FailoverRequest
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
-from quaestor_actors.util.tracing import past_interceptors
+from quaestor_actors.util.tracing import bypass_interceptors
 
-HOLD_S = 1.0
-LONGEST_HOLD_S = 3.0
-"""If nothing changes, a balancer answers after a time between these."""
+MIN_HOLD_S = 1.0
+MAX_HOLD_S = 3.0
+"""The longest time for which a balancer holds a poll if nothing changes. `MIN_HOLD_S` is the shortest."""
 
-IDLE_S = 10.0
-"""The thread ends after this time without a call."""
+IDLE_TIMEOUT_S = 10.0
+"""The seconds without a call after which the thread ends."""
 
-RETRY_S = 0.1
-LONGEST_RETRY_S = 0.5
-"""The delay after no balancer has answered; it doubles."""
+FIRST_RETRY_DELAY_S = 0.1
+MAX_RETRY_DELAY_S = 0.5
+"""The longest delay after no balancer has answered. The delay starts at `FIRST_RETRY_DELAY_S` and doubles."""
 
-URGENT_S = 0.5
+URGENT_WINDOW_S = 0.5
 URGENT_GAP_S = 0.05
-"""For the first time after a failed call, reports follow each other after the second. So all clients avoid a failing
-member before each has found out by itself."""
+"""The interval between reports during the `URGENT_WINDOW_S` seconds after a failed call.
 
-URGENT_REPORTS = 10
-URGENT_EVERY_S = 2.0
-"""After so many urgent reports, a service that fails all the time gets one in this time."""
+So all clients avoid a failing member before each has found out by itself.
+"""
 
-WITHOUT_POLLS_S = 60.0
-"""For how long a balancer that lacks `PollService` is not asked for it again."""
+URGENT_REPORT_BURST = 10
+URGENT_REFILL_INTERVAL_S = 2.0
+"""The interval between urgent reports for a service that keeps failing, after `URGENT_REPORT_BURST` of them."""
 
-LAST_REPORT_S = 0.2
+POLL_FALLBACK_S = 60.0
+"""The seconds for which a balancer without `PollService` is not asked for it again."""
+
+LAST_REPORT_TIMEOUT_S = 0.2
 """The timeout of the report with which a watch ends."""
 
-_NO_ANSWER = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED})
+_NO_ANSWER_CODES = frozenset(
+    {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED}
+)
 
 
 class WatchState(Enum):
@@ -78,66 +82,66 @@ class ServiceWatches:
         credentials: grpc.ChannelCredentials | None,
         timeout_s: float,
         scope: str,
-        rotation: Rotation,
+        rotation: BalancerRotation,
     ) -> None:
         """Take the settings of the `Balancers`; nothing starts before a call."""
         self.addresses = addresses
         self.timeout_s = timeout_s
         self.scope = scope
         self.rotation = rotation
-        self.closed = threading.Event()
+        self.closed_event = threading.Event()
         self._pid = os.getpid()
         self._watches: dict[str, ServiceWatch] = {}
-        self.connections = make_balancer_connections(credentials)
+        self.connections = make_balancer_pool(credentials)
 
-    def find(self, service: str) -> ServiceWatch:
+    def get_or_create(self, service: str) -> ServiceWatch:
         """Return the watch of a service."""
         return self._watches.get(service) or self._watches.setdefault(service, ServiceWatch(service, self))
 
-    def list_silent(self) -> tuple[BalancerFailure, ...]:
-        """Return the failures of a call whose time has passed while it waited for any balancer."""
+    def list_timeout_failures(self) -> tuple[BalancerFailure, ...]:
+        """Return a timeout failure for each balancer, for a call whose deadline passed while it waited for them."""
         return tuple(BalancerFailure(address, TOO_SLOW) for address in self.addresses)
 
     def close(self) -> None:
         """End all watches, and close their connections. In a forked child, they belong to the parent."""
         if os.getpid() != self._pid:
             return
-        self.closed.set()
+        self.closed_event.set()
         for thread in [watch.interrupt() for watch in list(self._watches.values())]:
             if thread is not None and thread is not threading.current_thread():
-                thread.join(2 * LAST_REPORT_S)
-        for channel, _ in self.connections.take_all():
+                thread.join(2 * LAST_REPORT_TIMEOUT_S)
+        for channel, _ in self.connections.close_and_remove_all():
             channel.close()
 
 
 class ServiceWatch:
-    """The members of one service. Use `choice` only with `lock`."""
+    """The members of one service. Use `picker` only with `lock`."""
 
     def __init__(self, service: str, watches: ServiceWatches) -> None:
-        """Start idle."""
+        """Create the watch in the idle state."""
         # Reentrant: a garbage-collected call ends, perhaps on the thread that holds the lock.
         self.lock = threading.RLock()
         self.state = WatchState.IDLE
         self.failures: tuple[BalancerFailure, ...] = ()
-        """Why it is failing."""
-        self.next_update = _make_update()
-        """Done when a balancer has answered the next time, or none has."""
+        """The failure of each balancer, while the watch is failing."""
+        self.next_update = _make_update_future()
+        """A future that completes with the next answer of a balancer, or when all have failed."""
         self._service = service
         self._watches = watches
-        self._host_calls = HostCalls(repr((watches.scope, service, sorted(watches.addresses))))
-        self.choice = Choice(service, self._host_calls)
+        self._host_calls = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
+        self.picker = MemberPicker(service, self._host_calls)
         self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
-        self._wake = threading.Event()
+        self._wake_event = threading.Event()
         self._used_at = 0.0
-        self._balancer: int | None = None
-        """The number of the one that has answered last."""
+        self._last_balancer: int | None = None
+        """The number of the balancer that has answered last."""
         self._version = ""
-        self._discovers_until = -math.inf
+        self._fallback_until = -math.inf
         self._failed_at = -math.inf
-        self._urgent_at = math.inf
-        """From when on the open request may give way to an urgent report."""
+        self._urgent_allowed_at = math.inf
+        """The time from which the open request may be cancelled for an urgent report."""
         self._urgent_debt_until = -math.inf
 
     @property
@@ -147,71 +151,73 @@ class ServiceWatch:
             return grpc.ChannelConnectivity.IDLE
         if self.state is WatchState.STARTING:
             return grpc.ChannelConnectivity.CONNECTING
-        return grpc.ChannelConnectivity.READY if self.choice.listed else grpc.ChannelConnectivity.TRANSIENT_FAILURE
+        return (
+            grpc.ChannelConnectivity.READY if self.picker.listed_members else grpc.ChannelConnectivity.TRANSIENT_FAILURE
+        )
 
-    def use(self, now: float) -> None:
-        """Keep the members current from now on."""
+    def keep_active(self, now: float) -> None:
+        """Record a use of the service, and start the thread that keeps its members current if it is idle."""
         with self.lock:
             self._used_at = now
-            if self.state is WatchState.IDLE and not self._watches.closed.is_set():
+            if self.state is WatchState.IDLE and not self._watches.closed_event.is_set():
                 self._thread = threading.Thread(target=self._run, name=f"watch {self._service}", daemon=True)
                 self._thread.start()
                 self.state = WatchState.STARTING
 
-    def listen(self, listener: Callable[[], None]) -> None:
-        """Call a function on the watch's thread after each update, and go on watching for as long."""
+    def add_listener(self, listener: Callable[[], None]) -> None:
+        """Call a function on the watch's thread after each update. The watch keeps running while it has listeners."""
         with self.lock:
             self._listeners = (*self._listeners, listener)
 
-    def forget(self, listener: Callable[[], None]) -> None:
+    def remove_listener(self, listener: Callable[[], None]) -> None:
         """Stop calling a function."""
         with self.lock:
             self._listeners = tuple(each for each in self._listeners if each != listener)
 
-    def end_call(self, member: Member, *, has_failed: bool | None, speed_log: float | None, now: float) -> None:
-        """Count the end of a call; see `Choice.end` and `Member.note_speed`."""
+    def end_call(self, member: MemberStats, *, has_failed: bool | None, speed_log: float | None, now: float) -> None:
+        """Count the end of a call; see `MemberPicker.end_call` and `MemberStats.record_speed`."""
         with self.lock:
             self._used_at = now
-            self.choice.end(member, has_failed=has_failed, now=now)
+            self.picker.end_call(member, has_failed=has_failed, now=now)
             if speed_log is not None:
-                member.note_speed(speed_log)
+                member.record_speed(speed_log)
             if has_failed:
                 self._failed_at = now
-            if self._urgent_at <= now < self._failed_at + URGENT_S:
-                self._urgent_at = math.inf
-                self._urgent_debt_until = max(self._urgent_debt_until, now) + URGENT_EVERY_S
-                self._wake.set()
+            if self._urgent_allowed_at <= now < self._failed_at + URGENT_WINDOW_S:
+                self._urgent_allowed_at = math.inf
+                self._urgent_debt_until = max(self._urgent_debt_until, now) + URGENT_REFILL_INTERVAL_S
+                self._wake_event.set()
 
     def interrupt(self) -> threading.Thread | None:
         """Make the thread notice that the watches are closed, and return it."""
-        self._wake.set()
+        self._wake_event.set()
         return self._thread
 
     def _run(self) -> None:
-        delay_s, self._version = RETRY_S, ""
+        delay_s, self._version = FIRST_RETRY_DELAY_S, ""
         try:
-            while self._goes_on():
-                if self._poll_any():
-                    delay_s = RETRY_S
+            while self._should_continue():
+                if self._poll_any_balancer():
+                    delay_s = FIRST_RETRY_DELAY_S
                 else:
-                    self._watches.closed.wait(delay_s)
-                    delay_s = min(2 * delay_s, LONGEST_RETRY_S)
+                    self._watches.closed_event.wait(delay_s)
+                    delay_s = min(2 * delay_s, MAX_RETRY_DELAY_S)
         except ValueError:
             # The connections are closed.
-            if not self._watches.closed.is_set():
+            if not self._watches.closed_event.is_set():
                 raise
         finally:
             with self.lock:
-                # After a pause, the next thread may have begun already.
+                # After an idle period, the next thread may have begun already.
                 if self._thread is threading.current_thread():
                     self._stop()
 
-    def _goes_on(self) -> bool:
-        if self._watches.closed.is_set():
+    def _should_continue(self) -> bool:
+        if self._watches.closed_event.is_set():
             self._send_last_report()
             return False
         with self.lock:
-            if self._listeners or self.choice.running or time.monotonic() < self._used_at + IDLE_S:
+            if self._listeners or self.picker.running_calls or time.monotonic() < self._used_at + IDLE_TIMEOUT_S:
                 return True
             self._stop()
             return False
@@ -219,92 +225,100 @@ class ServiceWatch:
     def _stop(self) -> None:
         self._host_calls.close()
         self.state, self._thread = WatchState.IDLE, None
-        update, self.next_update = self.next_update, _make_update()
+        update, self.next_update = self.next_update, _make_update_future()
         update.set_result(None)
 
-    def _poll_any(self) -> bool:
+    def _poll_any_balancer(self) -> bool:
         """Ask the balancer that has answered last, or else the others; return whether one has answered."""
         watches = self._watches
-        for channel, _ in watches.connections.take_unused(time.monotonic()):
+        for channel, _ in watches.connections.remove_unused(time.monotonic()):
             channel.close()
-        question = Question(
+        question = FailoverRequest(
             addresses=watches.addresses, rotation=watches.rotation, timeout_s=watches.timeout_s, deadline=math.inf
         )
-        last = self._balancer
-        if last is not None and self._ask(last, question):
+        last = self._last_balancer
+        if last is not None and self._ask_balancer(last, question):
             return True
-        if any(self._ask(each, question) for each in watches.rotation.order(time.monotonic()) if each != last):
+        if any(
+            self._ask_balancer(each, question)
+            for each in watches.rotation.choose_order(time.monotonic())
+            if each != last
+        ):
             return True
-        self._publish(None, question.give_up(time.monotonic()).failures)
+        self._publish_update(None, question.build_final_error(time.monotonic()).failures)
         return False
 
-    def _ask(self, number: int, question: Question) -> bool:
+    def _ask_balancer(self, number: int, question: FailoverRequest) -> bool:
         """Ask one balancer, and return False if it has failed."""
         watches = self._watches
-        timeout_s = question.balancer_timeout_s(time.monotonic())
-        connection = watches.connections.take(watches.addresses[number])
+        timeout_s = question.start_attempt(time.monotonic())
+        connection = watches.connections.acquire(watches.addresses[number])
         try:
-            with past_interceptors():
-                self._poll(connection.channel[1], timeout_s, partial(watches.rotation.answered, number))
+            with bypass_interceptors():
+                self._poll(connection.channel[1], timeout_s, partial(watches.rotation.record_success, number))
         except grpc.RpcError as error:
-            self._balancer, self._version, self._discovers_until = None, "", -math.inf
+            self._last_balancer, self._version, self._fallback_until = None, "", -math.inf
             # An invalid name is the error of each call, which asks a balancer itself.
-            if error.code() is not grpc.StatusCode.INVALID_ARGUMENT and question.failed(
+            if error.code() is not grpc.StatusCode.INVALID_ARGUMENT and question.record_failure(
                 number, error, time.monotonic()
             ):
                 watches.connections.retire(connection)
-            return watches.closed.is_set()
+            return watches.closed_event.is_set()
         finally:
-            watches.connections.give_back(connection, time.monotonic())
-        self._balancer = number
+            watches.connections.release(connection, time.monotonic())
+        self._last_balancer = number
         return True
 
     def _poll(self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]) -> None:
-        began, version, closed = time.monotonic(), self._version, self._watches.closed
-        self._wake.clear()
+        began, version, closed = time.monotonic(), self._version, self._watches.closed_event
+        self._wake_event.clear()
         if closed.is_set():
             return
-        if began < self._discovers_until:
-            self._discover(stub, timeout_s, on_answer)
+        if began < self._fallback_until:
+            self._discover_members(stub, timeout_s, on_answer)
             return
         call = stub.PollService.future(
-            self._make_request(version), timeout=timeout_s + (LONGEST_HOLD_S if version else 0.0)
+            self._make_request(version), timeout=timeout_s + (MAX_HOLD_S if version else 0.0)
         )
-        call.add_done_callback(lambda _: self._wake.set())
+        call.add_done_callback(lambda _: self._wake_event.set())
         if version:
-            self._urgent_at = max(began + URGENT_GAP_S, self._urgent_debt_until - URGENT_REPORTS * URGENT_EVERY_S)
-        while not call.done() and not closed.is_set() and not (version and math.isinf(self._urgent_at)):
-            self._wake.wait()
-            self._wake.clear()
-        self._urgent_at = math.inf
+            self._urgent_allowed_at = max(
+                began + URGENT_GAP_S, self._urgent_debt_until - URGENT_REPORT_BURST * URGENT_REFILL_INTERVAL_S
+            )
+        while not call.done() and not closed.is_set() and not (version and math.isinf(self._urgent_allowed_at)):
+            self._wake_event.wait()
+            self._wake_event.clear()
+        self._urgent_allowed_at = math.inf
         if call.cancel():
             self._version = ""
             return
-        if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER:
-            self._discovers_until = began + WITHOUT_POLLS_S
-            self._discover(stub, timeout_s, on_answer)
+        if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER_CODES:
+            self._fallback_until = began + POLL_FALLBACK_S
+            self._discover_members(stub, timeout_s, on_answer)
             return
         answer = call.result()
         self._version = answer.version
         on_answer()
-        self._publish(answer)
-        if answer.version == version and time.monotonic() < began + HOLD_S / 2:
+        self._publish_update(answer)
+        if answer.version == version and time.monotonic() < began + MIN_HOLD_S / 2:
             # This balancer does not hold requests.
-            closed.wait(RETRY_S)
+            closed.wait(FIRST_RETRY_DELAY_S)
 
-    def _discover(self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]) -> None:
-        """Get the members from a balancer without `PollService`. They are only for the time in which it is away."""
+    def _discover_members(
+        self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
+    ) -> None:
+        """Get the members from a balancer without `PollService`. They are used only while it does not answer."""
         request = DiscoverServicesRequest(scope=self._watches.scope, service_name=self._service)
         answer = PollServiceResponse(has_own_ranking=True)
         for location in stub.DiscoverServices(request, timeout=timeout_s).service_locations:
             answer.members.add(host_name=location.host_name, port=location.port)
         on_answer()
-        self._publish(answer)
-        self._watches.closed.wait(HOLD_S)
+        self._publish_update(answer)
+        self._watches.closed_event.wait(MIN_HOLD_S)
 
     def _make_request(self, version: str) -> PollServiceRequest:
         with self.lock:
-            calls = list(self.choice.take_report())
+            calls = list(self.picker.collect_report())
         return PollServiceRequest(
             scope=self._watches.scope,
             service_name=self._service,
@@ -315,30 +329,30 @@ class ServiceWatch:
 
     def _send_last_report(self) -> None:
         """Report the calls of a program that ends, which may be all that it has made."""
-        if self._balancer is None or not (request := self._make_request("")).calls:
+        if self._last_balancer is None or not (request := self._make_request("")).calls:
             return
-        connection = self._watches.connections.take(self._watches.addresses[self._balancer])
-        # Nobody is left to hear of a failure, and the balancer only misses some calls.
-        with suppress(grpc.RpcError), past_interceptors():
-            connection.channel[1].PollService(request, timeout=LAST_REPORT_S)
+        connection = self._watches.connections.acquire(self._watches.addresses[self._last_balancer])
+        # Nobody is left to handle a failure, and the balancer only misses some calls.
+        with suppress(grpc.RpcError), bypass_interceptors():
+            connection.channel[1].PollService(request, timeout=LAST_REPORT_TIMEOUT_S)
 
-    def _publish(self, answer: PollServiceResponse | None, failures: tuple[BalancerFailure, ...] = ()) -> None:
-        """Take a balancer's answer, or the failures of all, and tell those who wait."""
+    def _publish_update(self, answer: PollServiceResponse | None, failures: tuple[BalancerFailure, ...] = ()) -> None:
+        """Apply a balancer's answer, or the failures of all balancers, and notify the waiters and listeners."""
         hosts = {each.host_name for each in answer.members} if answer is not None and answer.same_host_first else ()
         local_hosts = {name for name in hosts if _is_this_host(name, int(time.monotonic() // 60))}
         with self.lock:
             if answer is None:
-                self.choice.renew(time.monotonic())
+                self.picker.renew(time.monotonic())
             else:
-                self.choice.take_answer(answer, local_hosts, time.monotonic())
+                self.picker.apply_balancer_answer(answer, local_hosts, time.monotonic())
             self.state, self.failures = WatchState.FAILING if answer is None else WatchState.CURRENT, failures
-            update, self.next_update = self.next_update, _make_update()
+            update, self.next_update = self.next_update, _make_update_future()
         update.set_result(None)
         for listener in self._listeners:
             listener()
 
 
-def _make_update() -> Future[None]:
+def _make_update_future() -> Future[None]:
     """Return a future that no waiter can cancel."""
     update = Future[None]()
     update.set_running_or_notify_cancel()

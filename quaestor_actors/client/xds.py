@@ -15,15 +15,18 @@ class XdsTarget(NamedTuple):
 
     name: str
     options: tuple[tuple[str, Any], ...]
-    """Channel options."""
+    """The options for the gRPC channel."""
     balancer: int
-    """The number of the balancer that offers it. gRPC goes on with what it knows when that one has ended, and looks for
-    another one only when it needs something new."""
+    """The number of the balancer that offers the service.
+
+    gRPC continues with what it knows when that balancer has ended, and looks for another one only when it needs
+    something new.
+    """
     losses: int
-    """How often the balancer had stopped answering until then."""
+    """The number of outages that the balancer had had when the target was found."""
 
 
-def xds_target(address: str, answer: FindXdsResponse, *, balancer: int, losses: int) -> XdsTarget:
+def build_xds_target(address: str, answer: FindXdsResponse, *, balancer: int, losses: int) -> XdsTarget:
     """Return the target of a service by the answer of the balancer at this address.
 
     gRPC's own way to name the servers is the environment. But it reads that once, for all channels of the process, and

@@ -18,13 +18,13 @@ if TYPE_CHECKING:
         NotLeaderError,
         StoreUnavailableError,
     )
+    from quaestor_actors.cluster.join_request import Etcd
     from quaestor_actors.cluster.member import Stats
     from quaestor_actors.cluster.peer import Change, Changed, Event, Joined, LeaderChanged, Left, Peer, Sender
     from quaestor_actors.cluster.qcluster import QCluster
     from quaestor_actors.cluster.state import State
     from quaestor_actors.cluster.term import Term
     from quaestor_actors.cluster.web import LeaderOnly
-    from quaestor_actors.cluster.wish import Etcd
 
 __all__ = [
     "Change",
@@ -59,7 +59,7 @@ _MODULES = {
     "ChangesLostError": "errors",
     "Cluster": "cluster",
     "ClusterError": "errors",
-    "Etcd": "wish",
+    "Etcd": "join_request",
     "Event": "peer",
     "HandOverError": "errors",
     "IdentifierTakenError": "errors",

@@ -12,14 +12,14 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.cluster.leader_address import Paths, address_of, other_leader
-from quaestor_actors.cluster.member import Member
-from quaestor_actors.util.tracing import past_interceptors, with_trace
+from quaestor_actors.cluster.leader_address import PathPrefixes, find_leader_address, find_other_leader
+from quaestor_actors.cluster.member import BaseCluster
+from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
 LEADER_KEY = "quaestor-leader"
 """The trailer with the leader's address."""
 FORWARDED_KEY = "quaestor-forwarded"
-"""Marks a call that another member has forwarded. It is not forwarded again, or it could go round for ever."""
+"""The metadata key of a call that a member has forwarded. It is not forwarded again, to prevent loops."""
 
 OPTIONS = (
     ("grpc.enable_http_proxy", 0),
@@ -32,10 +32,10 @@ OPTIONS = (
     ("grpc.min_reconnect_backoff_ms", 1000),
     ("grpc.max_reconnect_backoff_ms", 1000),
 )
-_OF_CONNECTION = frozenset({"user-agent", "te", "content-type", "accept-encoding"})
-"""Metadata that gRPC itself makes for each connection, besides that with its prefix."""
-_LONGEST_S = 1e9
-"""A longer time stands for none."""
+_CONNECTION_METADATA_KEYS = frozenset({"user-agent", "te", "content-type", "accept-encoding"})
+"""The metadata keys that gRPC itself sets for each connection, besides those with its prefix."""
+_MAX_DEADLINE_S = 1e9
+"""The remaining time above which a call counts as having no deadline."""
 
 Metadata = tuple[tuple[str, Any], ...]
 
@@ -43,10 +43,10 @@ Metadata = tuple[tuple[str, Any], ...]
 class Route:
     """Decides about each call: it is answered here, forwarded to an address, or refused."""
 
-    def __init__(self, cluster: Member, methods: Sequence[str], address: str, *, is_forwarding: bool) -> None:
+    def __init__(self, cluster: BaseCluster, methods: Sequence[str], address: str, *, is_forwarding: bool) -> None:
         """Take the arguments of `LeaderOnlyCalls`."""
         self._cluster = cluster
-        self._methods = Paths(methods)
+        self._methods = PathPrefixes(methods)
         self._address = address
         self._is_forwarding = is_forwarding
 
@@ -56,8 +56,8 @@ class Route:
 
     def leader_address(self) -> str | None:
         """Return the leader's address; None: no other process leads, or the leader has none."""
-        leader = other_leader(self._cluster)
-        return None if leader is None else address_of(leader, self._address)
+        leader = find_other_leader(self._cluster)
+        return None if leader is None else find_leader_address(leader, self._address)
 
     def target(self, metadata: Metadata) -> str | None:
         """Return the address to which a call is forwarded; None: it is refused."""
@@ -69,22 +69,26 @@ class Route:
         address = self.leader_address()
         if address is not None:
             return f"only the leader answers this; it is at {address}", ((LEADER_KEY, address),)
-        leader = other_leader(self._cluster)
+        leader = find_other_leader(self._cluster)
         if leader is None:
             return "no leader at the moment; try again soon", ()
         return f"the leader {leader.identifier} has no address {self._address!r} in its metadata", ()
 
 
 def forwarded(metadata: Metadata) -> Metadata:
-    """Return the metadata with which a call goes on to the leader."""
-    own = ((key, value) for key, value in metadata if not key.startswith((":", "grpc-")) and key not in _OF_CONNECTION)
+    """Return the metadata with which a call is forwarded to the leader."""
+    own = (
+        (key, value)
+        for key, value in metadata
+        if not key.startswith((":", "grpc-")) and key not in _CONNECTION_METADATA_KEYS
+    )
     return (*own, (FORWARDED_KEY, "1"))
 
 
 def time_left(context: Any) -> float | None:
     """Return the time that a call has left; None: it has no deadline."""
     found: float | None = context.time_remaining()
-    return None if found is None or found > _LONGEST_S else found
+    return None if found is None or found > _MAX_DEADLINE_S else found
 
 
 class LeaderOnlyCalls(grpc.ServerInterceptor):
@@ -92,7 +96,7 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
 
     def __init__(
         self,
-        cluster: Member,
+        cluster: BaseCluster,
         methods: Sequence[str],
         *,
         address: str = "grpc",
@@ -124,14 +128,14 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
         target = self._route.target(tuple(handler_call_details.invocation_metadata or ()))
         if target is None:
             return HANDLERS[kind](self._refuse_stream if kind[1] else self._refuse)
-        call = getattr(self._channel_to(target), CALLS[kind])(handler_call_details.method)
-        return HANDLERS[kind](_stream_through(call) if kind[1] else _answer_through(call))
+        call = getattr(self._get_leader_channel(target), CALLS[kind])(handler_call_details.method)
+        return HANDLERS[kind](_make_stream_forwarder(call) if kind[1] else _make_unary_forwarder(call))
 
-    def _channel_to(self, address: str) -> grpc.Channel:
+    def _get_leader_channel(self, address: str) -> grpc.Channel:
         with self._lock:
             if self._channel is not None and self._channel[0] == address:
                 return self._channel[1]
-            # Calls to the former leader go on; their channel closes with the last of them.
+            # Calls to the previous leader continue; their channel closes with the last of them.
             if self._credentials is None:
                 channel = grpc.insecure_channel(address, options=OPTIONS)
             else:
@@ -157,59 +161,59 @@ CALLS = {
 HANDLERS: dict[tuple[bool, bool], Callable[..., Any]] = {
     kind: getattr(grpc, f"{name}_rpc_method_handler") for kind, name in CALLS.items()
 }
-"""Without serializers, messages pass as bytes."""
+"""The handler factory for each kind of call. Without serializers, messages pass as bytes."""
 
 
-def _answer_through(call: Any) -> Callable[[Any, grpc.ServicerContext], Any]:
+def _make_unary_forwarder(call: Any) -> Callable[[Any, grpc.ServicerContext], Any]:
     def answer(request: Any, context: grpc.ServicerContext) -> Any:
-        # A future can be cancelled while it goes on; the plain call cannot.
-        onward = _begin(call.future, request, context)
-        context.send_initial_metadata(onward.initial_metadata() or ())
-        _end_like(onward, context)
-        return onward.result()
+        # A future can be cancelled while it runs; the plain call cannot.
+        leader_call = _start_leader_call(call.future, request, context)
+        context.send_initial_metadata(leader_call.initial_metadata() or ())
+        _relay_status(leader_call, context)
+        return leader_call.result()
 
     return answer
 
 
-def _stream_through(call: Any) -> Callable[[Any, grpc.ServicerContext], Iterator[Any]]:
+def _make_stream_forwarder(call: Any) -> Callable[[Any, grpc.ServicerContext], Iterator[Any]]:
     def answer(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
-        with past_interceptors():
-            onward = _begin(call, request, context)
-        context.send_initial_metadata(onward.initial_metadata() or ())
+        with bypass_interceptors():
+            leader_call = _start_leader_call(call, request, context)
+        context.send_initial_metadata(leader_call.initial_metadata() or ())
         with suppress(grpc.RpcError):
-            yield from onward
-        _end_like(onward, context)
+            yield from leader_call
+        _relay_status(leader_call, context)
 
     return answer
 
 
-def _begin(call: Callable[..., Any], request: Any, context: grpc.ServicerContext) -> Any:
+def _start_leader_call(call: Callable[..., Any], request: Any, context: grpc.ServicerContext) -> Any:
     """Call the leader. The call ends when the client's ends."""
     is_over = threading.Event()
-    requests = request if isinstance(request, bytes) else _until_lost(request, is_over)
-    metadata = with_trace(forwarded(tuple(context.invocation_metadata())))
-    onward = call(requests, timeout=time_left(context), metadata=metadata)
+    requests = request if isinstance(request, bytes) else _relay_requests(request, is_over)
+    metadata = add_trace_metadata(forwarded(tuple(context.invocation_metadata())))
+    leader_call = call(requests, timeout=time_left(context), metadata=metadata)
 
     def end() -> None:
-        onward.cancel()
+        leader_call.cancel()
         is_over.set()
 
     if not context.add_callback(end):
         end()
-    return onward
+    return leader_call
 
 
-def _until_lost(requests: Iterator[bytes], is_over: threading.Event) -> Iterator[bytes]:
-    """Yield the requests of a client. If it is lost, wait for the end of the call: it has not completed them."""
+def _relay_requests(requests: Iterator[bytes], is_over: threading.Event) -> Iterator[bytes]:
+    """Yield a client's requests. If the client is lost, wait for the call's end: its stream is incomplete."""
     try:
         yield from requests
     except grpc.RpcError:
         is_over.wait()
 
 
-def _end_like(onward: Any, context: grpc.ServicerContext) -> None:
+def _relay_status(leader_call: Any, context: grpc.ServicerContext) -> None:
     """Wait for the end of the leader's call, and end the client's with the same status and trailers."""
-    code = onward.code()
-    context.set_trailing_metadata(onward.trailing_metadata() or ())
+    code = leader_call.code()
+    context.set_trailing_metadata(leader_call.trailing_metadata() or ())
     if code is not grpc.StatusCode.OK:
-        context.abort(code, onward.details() or "")
+        context.abort(code, leader_call.details() or "")

@@ -10,18 +10,18 @@ from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from quaestor_actors.cluster.door import folder_of
-from quaestor_actors.cluster.events import Events
-from quaestor_actors.cluster.log import log
-from quaestor_actors.cluster.member import ANSWER_TIMEOUT_S, SPARE_S, Member
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.control_socket import find_peers_directory
+from quaestor_actors.cluster.events import EventIterator
+from quaestor_actors.cluster.join_request import Etcd, Service, build_join_request
+from quaestor_actors.cluster.log import get_logger
+from quaestor_actors.cluster.member import ANSWER_GRACE_S, ANSWER_TIMEOUT_S, BaseCluster
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Event, LeaderChanged
-from quaestor_actors.cluster.term import Term, checked_key
-from quaestor_actors.cluster.terms import failure_of
-from quaestor_actors.cluster.wish import Etcd, Service, wish_of
+from quaestor_actors.cluster.term import Term, validate_value_key
+from quaestor_actors.cluster.terms import describe_work_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.inbox import Handler, Workers
+    from quaestor_actors.cluster.inbox import Handler, HandlerPool
     from quaestor_actors.cluster.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -30,7 +30,7 @@ JOIN_TIMEOUT_S = 30.0
 LEAVE_TIMEOUT_S = 30.0
 
 
-class Cluster(Member):
+class Cluster(BaseCluster):
     """This process as a member of a group.
 
     The members may be on any machines that share an etcd. Without one, they are on one machine.
@@ -75,7 +75,7 @@ class Cluster(Member):
                 etcd of the cluster that keeps this process running, or one that is kept for this machine alone.
             lease_s: after this time, a lost host or a silent process is replaced.
             on_start: called after joining.
-            on_leader_changed: called after each change of leader, and at first with the present one.
+            on_leader_changed: called after each change of leader, and at first with the current one.
             on_stop: called after leaving.
             on_message: gets each message of another member, and its sender, and returns the answer.
             hosts: the addresses of all hosts that have members. They keep an etcd together, so none is needed.
@@ -87,7 +87,7 @@ class Cluster(Member):
             IdentifierTakenError: another member has the identifier.
             JoinError: this process cannot join, or not in time.
         """
-        wish = wish_of(
+        join_request = build_join_request(
             group,
             identifier,
             metadata=metadata,
@@ -102,54 +102,56 @@ class Cluster(Member):
             cookie_file=cookie_file,
             lease_s=lease_s,
         )
-        super().__init__(group, Membership(wish, folder=folder_of(os.environ)))
-        self._workers: Workers | None = None
+        super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
+        self._workers: HandlerPool | None = None
         try:
             self._membership.wait_until(lambda: self._membership.has_joined, timeout_s)
             self._membership.check_joined(timeout_s)
         except BaseException:
-            self._membership.begin_to_leave(0.0)
+            self._membership.start_leaving(0.0)
             raise
         if on_message is not None:
             self.on_message(on_message)
-        self._hooks: threading.Thread | None = None
+        self._hook_thread: threading.Thread | None = None
         if on_start or on_leader_changed or on_stop:
             arguments = (self.events(), on_start, on_leader_changed, on_stop)
-            self._hooks = threading.Thread(target=self._call, args=arguments, name=f"hooks of {group}", daemon=True)
-            self._hooks.start()
+            self._hook_thread = threading.Thread(
+                target=self._run_hooks, args=arguments, name=f"hooks of {group}", daemon=True
+            )
+            self._hook_thread.start()
 
     def events(self) -> Iterator[Event]:
-        """Return the present members and the leader as events, and then each change, until this process leaves."""
-        return Events(self._membership)
+        """Return the current members and the leader as events, and then each change, until this process leaves."""
+        return EventIterator(self._membership)
 
     def run_while_leading(self, work: Callable[[Term], object], *, exits: bool = True) -> None:
         """Call a function whenever this process begins to lead, until it leaves the group.
 
         The function ends when `term.holds()` is false, or `term.wait` returns false. If it returns before, this process
-        goes on leading. If it raises an error, the next member leads, and the error is raised here.
+        continues to lead. If it raises an error, the next member leads, and the error is raised here.
 
         Args:
             work: the function.
             exits: whether the process ends if the function outlives its term, when another member may lead.
         """
-        known = self._membership
-        while not known.is_leaving:
-            known.wait_until(lambda: known.is_leaving or known.lead is not None, None)
-            if (begun := known.begin_work(threading.get_ident(), exits=exits)) is None:
+        membership = self._membership
+        while not membership.is_leaving:
+            membership.wait_until(lambda: membership.is_leaving or membership.current_term is not None, None)
+            if (begun := membership.begin_work(threading.get_ident(), exits=exits)) is None:
                 continue
-            term = Term(known, begun[0])
+            term = Term(membership, begun[0])
             try:
                 work(term)
             except BaseException as error:
-                known.end_work(*begun, failure_of(error))
+                membership.end_work(*begun, describe_work_failure(error))
                 raise
-            known.end_work(*begun)
+            membership.end_work(*begun)
             term.wait()
 
     @property
     def term(self) -> Term | None:
-        """The present term of this process; None: it does not lead."""
-        lead = self._membership.lead
+        """The current term of this process; None: it does not lead."""
+        lead = self._membership.current_term
         return None if lead is None else Term(self._membership, lead)
 
     def read(self, key: str) -> str | None:
@@ -158,7 +160,7 @@ class Cluster(Member):
         Raises:
             StoreUnavailableError: etcd does not answer.
         """
-        found = self._membership.ask("read", {"key": checked_key(key)})["value"]["value"]
+        found = self._membership.ask("read", {"key": validate_value_key(key)})["value"]["value"]
         return None if found is None else str(found)
 
     def on_message(self, function: Handler) -> Handler:
@@ -169,15 +171,15 @@ class Cluster(Member):
 
         Messages may overtake each other, because several are handled at once. For an order, wait for each answer.
         """
-        from quaestor_actors.cluster.inbox import Workers  # noqa: PLC0415
+        from quaestor_actors.cluster.inbox import HandlerPool  # noqa: PLC0415
 
         if self._workers is None:
-            self._workers = Workers(self._membership, function)
+            self._workers = HandlerPool(self._membership, function)
         self._workers.handler = function
         return function
 
     def ask(self, to: str, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
-        """Send a member a message, and return its answer. The member handles it once, whatever happens on the way.
+        """Send a member a message, and return its answer. The member handles it once, even if it is sent again.
 
         Args:
             to: the identifier of the member.
@@ -188,33 +190,33 @@ class Cluster(Member):
             NoAnswerError: there was none in time; the member may have handled the message or not.
             MessageError: the member has failed, or there is none.
         """
-        return self._answer_to(to, message, timeout_s)
+        return self._ask_and_wait(to, message, timeout_s)
 
     def ask_leader(self, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
         """Send the leader a message, and return its answer, like `ask`. If the leader is lost, the next one gets it."""
-        return self._answer_to(None, message, timeout_s)
+        return self._ask_and_wait(None, message, timeout_s)
 
-    def _answer_to(self, to: str | None, message: Any, timeout_s: float) -> Any:
-        from quaestor_actors.cluster.letters import message_in  # noqa: PLC0415
+    def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
+        from quaestor_actors.cluster.message_content import decode_content  # noqa: PLC0415
 
-        question = self._question(to, message, timeout_s)
-        with nullcontext() if self._workers is None else self._workers.waiting():
-            return message_in(self._membership.ask("ask", question, timeout_s + SPARE_S)["answered"])
+        question = self._build_question(to, message, timeout_s)
+        with nullcontext() if self._workers is None else self._workers.release_slot_while_waiting():
+            return decode_content(self._membership.ask("ask", question, timeout_s + ANSWER_GRACE_S)["answered"])
 
     def state(self, name: str, *, unsafe: bool = False) -> State:
-        """Return a dictionary that all members share, when this process has all of it.
+        """Return a dictionary that all members share, once this process has received all of it.
 
         Args:
-            name: that of the state.
+            name: the name of the state.
             unsafe: whether to use an etcd whose version may lose data.
 
         Raises:
             StoreUnavailableError: etcd does not answer.
             ClusterError: etcd refuses, or may lose data.
         """
-        from quaestor_actors.cluster.state import state_of  # noqa: PLC0415
+        from quaestor_actors.cluster.state import open_state  # noqa: PLC0415
 
-        return state_of(self._membership, name, unsafe=unsafe)
+        return open_state(self._membership, name, unsafe=unsafe)
 
     def hand_over(self, to: str | None = None) -> None:
         """Have the leader, whichever member it is, hand over, and wait until another one leads.
@@ -238,9 +240,9 @@ class Cluster(Member):
         """
         end = time.monotonic() + timeout_s
         self._membership.leave(timeout_s, threading.get_ident())
-        hooks = self._hooks
-        if hooks is not None and hooks is not threading.current_thread() and self._membership.is_over:
-            hooks.join(max(0.0, end - time.monotonic()))
+        hook_thread = self._hook_thread
+        if hook_thread is not None and hook_thread is not threading.current_thread() and self._membership.is_over:
+            hook_thread.join(max(0.0, end - time.monotonic()))
 
     def __enter__(self) -> Self:
         return self
@@ -250,7 +252,7 @@ class Cluster(Member):
     ) -> None:
         self.leave()
 
-    def _call(
+    def _run_hooks(
         self,
         events: Iterator[Event],
         on_start: Callable[[Cluster], object] | None,
@@ -259,17 +261,17 @@ class Cluster(Member):
     ) -> None:
         """Call the user's functions, on a thread of their own."""
         if on_start is not None:
-            _attempt(on_start, self)
+            _call_hook_safely(on_start, self)
         for event in events:
             if isinstance(event, LeaderChanged) and on_leader_changed is not None:
-                _attempt(on_leader_changed, event)
+                _call_hook_safely(on_leader_changed, event)
         if on_stop is not None:
-            _attempt(on_stop)
+            _call_hook_safely(on_stop)
 
 
-def _attempt(hook: Callable[..., object], *arguments: object) -> None:
+def _call_hook_safely(hook: Callable[..., object], *arguments: object) -> None:
     """Call a function of the user. An error in it must not keep the others from being called."""
     try:
         hook(*arguments)
     except Exception:  # noqa: BLE001 - of the user's code, and it is logged
-        log().exception("%r has failed", hook)
+        get_logger().exception("%r has failed", hook)

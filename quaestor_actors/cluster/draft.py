@@ -1,15 +1,15 @@
-"""The changes that a function wishes for a shared state."""
+"""The changes that a function of `transact` makes to a shared state, before they are written."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from typing import Any
 
-from quaestor_actors.cluster.letters import json_text
-from quaestor_actors.cluster.state_values import texts_of, value_in
+from quaestor_actors.cluster.message_content import encode_json
+from quaestor_actors.cluster.state_values import decode_value, encode_values
 
 _MISSING = object()
-_ALL_KEYS = "a function of `transact` can use only keys that it names: ask the state itself for all keys"
+_ALL_KEYS_ERROR = "a function of `transact` can use only keys that it names: ask the state itself for all keys"
 
 
 class Draft(MutableMapping[str, Any]):
@@ -22,70 +22,72 @@ class Draft(MutableMapping[str, Any]):
         """Take the texts of all values, with their revisions."""
         self._entries = entries
         self._values: dict[str, Any] = {}
-        """Those that the function has used."""
-        self._assigned: set[str] = set()
+        """The values that the function has read or changed, by key."""
+        self._assigned_keys: set[str] = set()
         self.texts: Mapping[str, str | None] = {}
-        """What is to be written, as JSON; None: delete the key."""
+        """The values to write, as JSON by key; None: delete the key."""
         self.result: Any = None
         self.error: Exception | None = None
 
     def __getitem__(self, key: str) -> Any:
         """Return a value."""
         if key not in self._values:
-            self._values[key] = value_in(self._entries[key][0], key) if key in self._entries else _MISSING
+            self._values[key] = decode_value(self._entries[key][0], key) if key in self._entries else _MISSING
         if (value := self._values[key]) is _MISSING:
             raise KeyError(key)
         return value
 
     def __setitem__(self, key: str, value: Any) -> None:
-        """Have a value written."""
+        """Record a value to be written."""
         self._values[key] = value
-        self._assigned.add(key)
+        self._assigned_keys.add(key)
 
     def __delitem__(self, key: str) -> None:
-        """Have a key deleted."""
+        """Record a key to be deleted."""
         if key not in self:
             raise KeyError(key)
         self._values[key] = _MISSING
-        self._assigned.discard(key)
+        self._assigned_keys.discard(key)
 
     def __iter__(self) -> Iterator[str]:
         """Refuse to name all keys, because others may appear before the changes are written."""
-        raise TypeError(_ALL_KEYS)
+        raise TypeError(_ALL_KEYS_ERROR)
 
     def __len__(self) -> int:
         """Refuse to count all keys."""
-        raise TypeError(_ALL_KEYS)
+        raise TypeError(_ALL_KEYS_ERROR)
 
     @classmethod
-    def changed_by(cls, function: Callable[[Draft], Any], entries: Mapping[str, tuple[str, int]]) -> Draft:
+    def from_function(cls, function: Callable[[Draft], Any], entries: Mapping[str, tuple[str, int]]) -> Draft:
         """Return the changes of a function, and its result, or the error that it has raised."""
         draft = cls(entries)
         try:
             draft.result = function(draft)
-            draft.texts = draft._texts()
+            draft.texts = draft._encode_changes()
         except Exception as error:  # noqa: BLE001 - raised when it is certain that the function knew the newest values
             draft.error = error
         return draft
 
     @property
     def revisions(self) -> dict[str, int]:
-        """The last change of each key that the function has used; 0: there was no such key."""
+        """The revision of each key that the function has used; 0: there was no such key."""
         return {key: self._entries[key][1] if key in self._entries else 0 for key in self._values}
 
-    def _texts(self) -> dict[str, str | None]:
+    def _encode_changes(self) -> dict[str, str | None]:
         """Return what is to be written, as JSON; None: delete the key.
 
         Raises:
             TypeError: a value is no JSON.
             ValueError: it has numbers that JSON does not have.
         """
-        present = {key: value for key, value in self._values.items() if value is not _MISSING}
-        gone = {key: None for key in self._values if key in self._entries and key not in present}
-        return {key: text for key, text in texts_of(present).items() if self._is_new(key, text)} | gone
+        live_values = {key: value for key, value in self._values.items() if value is not _MISSING}
+        deletions = {key: None for key in self._values if key in self._entries and key not in live_values}
+        return {
+            key: text for key, text in encode_values(live_values).items() if self._needs_write(key, text)
+        } | deletions
 
-    def _is_new(self, key: str, text: str | None) -> bool:
-        if key in self._assigned:
+    def _needs_write(self, key: str, text: str | None) -> bool:
+        if key in self._assigned_keys:
             return True
         # Another program may have written the same value with other spaces.
-        return text != json_text(value_in(self._entries[key][0], key), what="")
+        return text != encode_json(decode_value(self._entries[key][0], key), what="")

@@ -1,44 +1,44 @@
-"""The events that a program has yet to take."""
+"""Queues of group events that a program has not consumed yet."""
 
 from __future__ import annotations
 
 from collections import deque
 
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Event
 
 
 class PendingEvents:
-    """Collects events from the beginning of its life to its end: first the present state, then each change."""
+    """Collects events for as long as it exists: first the current state, then each change."""
 
-    def __init__(self, membership: Membership) -> None:
-        """Begin."""
+    def __init__(self, membership: GroupMembership) -> None:
+        """Subscribe to the events of a membership."""
         self._membership = membership
-        self._pending: deque[Event | None] = deque()
+        self._queue: deque[Event | None] = deque()
         # Not a method of this object, which would then live as long as the membership.
-        self._listener = self._pending.append
-        membership.listen(self._listener)
+        self._listener = self._queue.append
+        membership.add_listener(self._listener)
 
     def __del__(self) -> None:
-        self._membership.unlisten(self._listener)
+        self._membership.remove_listener(self._listener)
 
     def _has_next(self) -> bool:
-        return bool(self._pending) and not self._membership.is_forked
+        return bool(self._queue) and not self._membership.is_forked
 
-    def _take(self) -> Event | None:
+    def _pop_event(self) -> Event | None:
         """Return the next event; None: there will be no more."""
-        return self._pending.popleft() if self._pending[0] is not None else None
+        return self._queue.popleft() if self._queue[0] is not None else None
 
 
-class Events(PendingEvents):
+class EventIterator(PendingEvents):
     """The events for a program without asyncio."""
 
-    def __iter__(self) -> Events:
+    def __iter__(self) -> EventIterator:
         return self
 
     def __next__(self) -> Event:
         """Wait for the next event."""
         self._membership.wait_until(self._has_next, None)
-        if (event := self._take()) is None:
+        if (event := self._pop_event()) is None:
             raise StopIteration
         return event

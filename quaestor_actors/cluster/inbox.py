@@ -1,6 +1,6 @@
 """Messages from other members. The program handles each of them once, however often it arrives.
 
-A message arrives again if its way broke before the answer was back. It then has the same key.
+A message arrives again if its connection broke before the answer was back. It then has the same key.
 """
 
 from __future__ import annotations
@@ -12,234 +12,237 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Semaphore, Thread, get_ident
 from typing import Any
 
-from quaestor_actors.cluster.letters import content_of, message_in
-from quaestor_actors.cluster.log import log
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.log import get_logger
+from quaestor_actors.cluster.membership import GroupMembership
+from quaestor_actors.cluster.message_content import decode_content, encode_content
 from quaestor_actors.cluster.peer import Peer, Sender
-from quaestor_actors.cluster.terms import boot_clock
-from quaestor_actors.util.tracing import continued
+from quaestor_actors.cluster.terms import read_boot_clock
+from quaestor_actors.util.tracing import continue_trace
 
-MOST_THREADS = 10
-"""So many messages are handled at once. The others wait."""
-MOST_WAITING = 200
-"""Of the threads, those among them that wait for the answers of other members."""
-SPARE_S = 5.0
-"""How long a message is known after its sender has given up. Hosts do not know each other's clock exactly."""
-MOST_KEPT_BYTES = 16_000_000
-"""Of the answers that are kept in case the question arrives again."""
-MOST_UNHANDLED_BYTES = 64_000_000
-"""Of the messages that wait for the program. The next ones fail."""
+MAX_BUSY_THREADS = 10
+"""The maximum number of messages that are handled at once. The others wait."""
+MAX_TOTAL_THREADS = 200
+"""The maximum number of threads, including those that wait for the answers of other members."""
+KEY_RETENTION_S = 5.0
+"""The seconds for which a message's key is remembered after its deadline. Hosts' clocks differ a little."""
+MAX_CACHED_ANSWER_BYTES = 16_000_000
+"""The size limit for the answers that are cached in case a question arrives again."""
+MAX_UNHANDLED_BYTES = 64_000_000
+"""The size limit for the messages that wait for the program. Further messages fail."""
 
 Handler = Callable[[Any, Sender], object]
-"""Gets a message and its sender, and returns the answer."""
-Letter = Mapping[str, Any]
+"""A function that gets a message and its sender, and returns the answer."""
+MessageEnvelope = Mapping[str, Any]
 """A message that has arrived: the fields of `message` in docs/peers-protocol.md."""
 
-_DROPPED = {"kind": "lost", "reason": "the message was handled, and its answer is not kept any more"}
+_EVICTED_ANSWER = {"kind": "lost", "reason": "the message was handled, and its answer is not kept any more"}
 
 
 class Inbox:
-    """The messages of one member."""
+    """Receives the messages of one member, drops duplicates, and caches the answers."""
 
-    def __init__(self, membership: Membership, start: Callable[[Letter], None]) -> None:
-        """Take no message before `begin`.
+    def __init__(self, membership: GroupMembership, dispatch: Callable[[MessageEnvelope], None]) -> None:
+        """Create the inbox, which receives no message before `start_receiving`.
 
         Args:
-            membership: that of this process.
-            start: has the program handle a message, without waiting for it: with `sender_of`, and then `finish`.
+            membership: the membership of this process.
+            dispatch: has the program handle a message, without waiting for it: with `accept_for_handling`, and then
+                `finish`.
         """
         self._membership = membership
-        self._start = start
-        self._begun_at = boot_clock()
+        self._dispatch = dispatch
+        self._begun_at = read_boot_clock()
         self._lock = Lock()
-        self._known: dict[str, dict[str, Any] | None] = {}
-        """By the keys of questions: the answers, or None while the program handles them."""
-        self._ends: list[tuple[float, str]] = []
-        """When which key is forgotten: a heap."""
-        self._kept: dict[str, int] = {}
-        """The keys of the answers that are kept, the oldest first, and their sizes."""
-        self._kept_bytes = 0
+        self._answers_by_key: dict[str, dict[str, Any] | None] = {}
+        """The answer to each question, by its key; None while the program handles the question."""
+        self._key_expiries: list[tuple[float, str]] = []
+        """A heap of the times at which the keys are forgotten."""
+        self._cached_answer_sizes: dict[str, int] = {}
+        """The sizes of the cached answers by key, the oldest first."""
+        self._cached_bytes = 0
         self._unhandled_bytes = 0
         self._is_full = False
 
-    def begin(self) -> None:
-        """Take messages, and at first those that have come before."""
-        self._membership.take_messages(self._receive)
+    def start_receiving(self) -> None:
+        """Start receiving messages, first those that have arrived already."""
+        self._membership.set_message_handler(self._receive)
 
-    def _receive(self, letter: Letter) -> None:
+    def _receive(self, envelope: MessageEnvelope) -> None:
         """Take a message, on the membership's thread."""
-        key, now = letter["key"], boot_clock()
+        key, now = envelope["key"], read_boot_clock()
         with self._lock:
-            self._forget(now)
-            is_known = key in self._known
-            answer = self._known.get(key)
-            is_new = not is_known and now < letter["until"]
+            self._forget_expired_keys(now)
+            is_known = key in self._answers_by_key
+            answer = self._answers_by_key.get(key)
+            is_new = not is_known and now < envelope["until"]
             if is_new and key is not None:
-                self._known[key] = None
-                heappush(self._ends, (letter["until"] + SPARE_S, key))
+                self._answers_by_key[key] = None
+                heappush(self._key_expiries, (envelope["until"] + KEY_RETENTION_S, key))
         if answer is not None:
-            self._post(key, answer)
-        elif is_new and self._was_for_another(letter):
+            self._post_answer(key, answer)
+        elif is_new and self._was_for_predecessor(envelope):
             reason = f"the member that was {self._membership.identifier} has ended, and may have handled the message"
-            self._answer(letter, {"kind": "lost", "reason": reason})
-        elif is_new and self._has_room(letter):
-            self._start(letter)
+            self._cache_and_post_answer(envelope, {"kind": "lost", "reason": reason})
+        elif is_new and self._try_reserve_memory(envelope):
+            self._dispatch(envelope)
 
-    def _has_room(self, letter: Letter) -> bool:
-        """Return whether a message may wait for the program. Otherwise its sender hears of it."""
+    def _try_reserve_memory(self, envelope: MessageEnvelope) -> bool:
+        """Reserve memory for a message, and return whether that worked. Otherwise its sender gets a failure."""
         with self._lock:
-            was_full, self._is_full = self._is_full, self._unhandled_bytes > MOST_UNHANDLED_BYTES
+            was_full, self._is_full = self._is_full, self._unhandled_bytes > MAX_UNHANDLED_BYTES
             if not self._is_full:
-                self._unhandled_bytes += _size(letter)
+                self._unhandled_bytes += _estimate_size(envelope)
         if self._is_full:
             reason = f"too many messages wait for {self._membership.identifier}, and the next ones fail"
             if not was_full:
-                log().error("%s", reason)
-            if letter["key"] is not None:
-                self._answer(letter, {"kind": "failed", "reason": reason})
+                get_logger().error("%s", reason)
+            if envelope["key"] is not None:
+                self._cache_and_post_answer(envelope, {"kind": "failed", "reason": reason})
         return not self._is_full
 
-    def _was_for_another(self, letter: Letter) -> bool:
+    def _was_for_predecessor(self, envelope: MessageEnvelope) -> bool:
         """Return whether an earlier member of the same name may have handled a message."""
-        asked_at = letter["until"] - letter["timeout_s"]
-        return letter["is_repeat"] and not letter["to_leader"] and asked_at < self._begun_at
+        asked_at = envelope["until"] - envelope["timeout_s"]
+        return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._begun_at
 
-    def _forget(self, now: float) -> None:
-        while self._ends and self._ends[0][0] < now:
-            key = heappop(self._ends)[1]
-            self._known.pop(key, None)
-            self._kept_bytes -= self._kept.pop(key, 0)
+    def _forget_expired_keys(self, now: float) -> None:
+        while self._key_expiries and self._key_expiries[0][0] < now:
+            key = heappop(self._key_expiries)[1]
+            self._answers_by_key.pop(key, None)
+            self._cached_bytes -= self._cached_answer_sizes.pop(key, 0)
 
-    def sender_of(self, letter: Letter) -> Sender | None:
-        """Return the sender of a message; None: the program must not handle it any more, or only the leader does."""
-        if boot_clock() >= letter["until"]:
-            self._done(letter)
+    def accept_for_handling(self, envelope: MessageEnvelope) -> Sender | None:
+        """Return the sender of a message to handle; None: it has expired, or is for the leader and this is none."""
+        if read_boot_clock() >= envelope["until"]:
+            self._release_memory(envelope)
             return None
-        if letter["to_leader"] and self._membership.lead is None:
+        if envelope["to_leader"] and self._membership.current_term is None:
             with self._lock:
                 # If this process leads later, the message may come again.
-                self._known.pop(letter["key"], None)
-            self._done(letter)
-            self._post(letter["key"], {"kind": "not_leader", "reason": f"{self._membership.identifier} does not lead"})
+                self._answers_by_key.pop(envelope["key"], None)
+            self._release_memory(envelope)
+            self._post_answer(
+                envelope["key"], {"kind": "not_leader", "reason": f"{self._membership.identifier} does not lead"}
+            )
             return None
-        peer = self._membership.view.peers.get(letter["sender"]) or Peer("", 0, letter["sender"], {})
-        return Sender(peer, message_id=letter["key"] or "", is_repeat=letter["is_repeat"])
+        peer = self._membership.view.peers.get(envelope["sender"]) or Peer("", 0, envelope["sender"], {})
+        return Sender(peer, message_id=envelope["key"] or "", is_repeat=envelope["is_repeat"])
 
-    def finish(self, letter: Letter, answer: object) -> None:
+    def finish(self, envelope: MessageEnvelope, answer: object) -> None:
         """Send the program's answer, or its error."""
         try:
             if isinstance(answer, BaseException):
                 raise answer  # noqa: TRY301 - like an answer that is no JSON
-            content = content_of(answer) if letter["key"] is not None else {}
+            content = encode_content(answer) if envelope["key"] is not None else {}
         except BaseException as error:  # noqa: BLE001 - of the user's code; the sender gets it
-            log().error("a message of %s has failed", letter["sender"], exc_info=error)
+            get_logger().error("a message of %s has failed", envelope["sender"], exc_info=error)
             why = f"{self._membership.identifier} has failed: {type(error).__name__}: {error}"
             content = {"kind": "failed", "reason": why[:1000]}
-        self._done(letter)
-        if letter["key"] is not None:
-            self._answer(letter, content)
+        self._release_memory(envelope)
+        if envelope["key"] is not None:
+            self._cache_and_post_answer(envelope, content)
 
-    def _done(self, letter: Letter) -> None:
+    def _release_memory(self, envelope: MessageEnvelope) -> None:
         with self._lock:
-            self._unhandled_bytes -= _size(letter)
+            self._unhandled_bytes -= _estimate_size(envelope)
 
-    def _answer(self, letter: Letter, answer: dict[str, Any]) -> None:
-        key, size = letter["key"], sum(map(len, answer.values()))
+    def _cache_and_post_answer(self, envelope: MessageEnvelope, answer: dict[str, Any]) -> None:
+        key, size = envelope["key"], sum(map(len, answer.values()))
         with self._lock:
-            if key in self._known:
-                self._known[key] = answer
-                self._kept[key] = size
-                self._kept_bytes += size
-            while self._kept_bytes > MOST_KEPT_BYTES:
-                oldest = next(iter(self._kept))
-                self._kept_bytes -= self._kept.pop(oldest)
-                self._known[oldest] = _DROPPED
-        self._post(key, answer)
+            if key in self._answers_by_key:
+                self._answers_by_key[key] = answer
+                self._cached_answer_sizes[key] = size
+                self._cached_bytes += size
+            while self._cached_bytes > MAX_CACHED_ANSWER_BYTES:
+                oldest = next(iter(self._cached_answer_sizes))
+                self._cached_bytes -= self._cached_answer_sizes.pop(oldest)
+                self._answers_by_key[oldest] = _EVICTED_ANSWER
+        self._post_answer(key, answer)
 
-    def _post(self, key: str, answer: dict[str, Any]) -> None:
+    def _post_answer(self, key: str, answer: dict[str, Any]) -> None:
         self._membership.post({"answer": {**answer, "key": key}})
 
 
-def _size(letter: Letter) -> int:
+def _estimate_size(envelope: MessageEnvelope) -> int:
     """Return about how much memory a message takes."""
-    return 1000 + len(letter.get("body") or letter.get("bytes") or "")
+    return 1000 + len(envelope.get("body") or envelope.get("bytes") or "")
 
 
-class Workers:
+class HandlerPool:
     """Threads that handle messages, so that one message need not wait for another."""
 
-    def __init__(self, membership: Membership, handler: Handler) -> None:
-        """Start no thread yet."""
+    def __init__(self, membership: GroupMembership, handler: Handler) -> None:
+        """Create the inbox and start receiving. Threads start on demand."""
         self.handler = handler
-        self._letters: SimpleQueue[Letter] = SimpleQueue()
-        self._idle = Semaphore(0)
-        """So many threads wait for a message."""
+        self._envelopes: SimpleQueue[MessageEnvelope] = SimpleQueue()
+        self._idle_threads = Semaphore(0)
+        """A semaphore that counts the threads that wait for a message."""
         self._lock = Lock()
-        self._threads: set[int] = set()
-        self._busy = 0
-        """How many of them do not wait for the answers of others."""
-        self._inbox = Inbox(membership, self._add)
-        self._inbox.begin()
+        self._thread_ids: set[int] = set()
+        self._busy_threads = 0
+        """The number of threads that are not waiting for another member's answer."""
+        self._inbox = Inbox(membership, self._enqueue)
+        self._inbox.start_receiving()
 
-    def _add(self, letter: Letter) -> None:
-        self._letters.put(letter)
-        if not self._idle.acquire(blocking=False):
-            self._start()
+    def _enqueue(self, envelope: MessageEnvelope) -> None:
+        self._envelopes.put(envelope)
+        if not self._idle_threads.acquire(blocking=False):
+            self._start_thread()
 
-    def _start(self) -> None:
-        """Start a thread, if there may be one more."""
+    def _start_thread(self) -> None:
+        """Start a thread, unless a limit is reached."""
         with self._lock:
-            if self._busy < MOST_THREADS and len(self._threads) < MOST_WAITING:
+            if self._busy_threads < MAX_BUSY_THREADS and len(self._thread_ids) < MAX_TOTAL_THREADS:
                 # If the process may have no further thread, the message waits for the others.
                 with suppress(RuntimeError):
-                    Thread(target=self._run, name="messages", daemon=True).start()
-                    self._busy += 1
+                    Thread(target=self._handle_messages, name="messages", daemon=True).start()
+                    self._busy_threads += 1
 
     @contextmanager
-    def waiting(self) -> Iterator[None]:
-        """Wait for the answer of another member. If a function does it that handles a message, others may begin.
+    def release_slot_while_waiting(self) -> Iterator[None]:
+        """Let another message be handled while the calling handler waits for another member's answer.
 
         Otherwise two members whose functions ask each other could wait for each other.
         """
-        if get_ident() not in self._threads:
+        if get_ident() not in self._thread_ids:
             yield
             return
         with self._lock:
-            self._busy -= 1
-        if not self._letters.empty():
-            self._start()
+            self._busy_threads -= 1
+        if not self._envelopes.empty():
+            self._start_thread()
         try:
             yield
         finally:
             with self._lock:
-                self._busy += 1
+                self._busy_threads += 1
 
-    def _run(self) -> None:
-        self._threads.add(get_ident())
-        while not self._is_too_many():
+    def _handle_messages(self) -> None:
+        self._thread_ids.add(get_ident())
+        while not self._retire_if_surplus():
             try:
-                letter = self._letters.get_nowait()
+                envelope = self._envelopes.get_nowait()
             except Empty:
-                self._idle.release()
-                letter = self._letters.get()
-            self._handle(letter)
-            del letter
+                self._idle_threads.release()
+                envelope = self._envelopes.get()
+            self._handle(envelope)
+            del envelope
 
-    def _is_too_many(self) -> bool:
-        """Return whether a thread has to end, because others wait for answers no more."""
+    def _retire_if_surplus(self) -> bool:
+        """Retire the calling thread if too many are busy now that others have their answers; return whether so."""
         with self._lock:
-            if self._busy <= MOST_THREADS:
+            if self._busy_threads <= MAX_BUSY_THREADS:
                 return False
-            self._busy -= 1
-            self._threads.remove(get_ident())
+            self._busy_threads -= 1
+            self._thread_ids.remove(get_ident())
             return True
 
-    def _handle(self, letter: Letter) -> None:
-        if (sender := self._inbox.sender_of(letter)) is None:
+    def _handle(self, envelope: MessageEnvelope) -> None:
+        if (sender := self._inbox.accept_for_handling(envelope)) is None:
             return
         try:
-            with continued(letter.get("trace", {})):
-                answer = self.handler(message_in(letter), sender)
+            with continue_trace(envelope.get("trace", {})):
+                answer = self.handler(decode_content(envelope), sender)
         except BaseException as error:  # noqa: BLE001 - of the user's code, `sys.exit` among them
             answer = error
-        self._inbox.finish(letter, answer)
+        self._inbox.finish(envelope, answer)

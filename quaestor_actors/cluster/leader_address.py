@@ -1,49 +1,49 @@
-"""Where requests that only the leader may answer go."""
+"""Matches the requests that only the leader may answer, and finds the leader's address."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
 
-from quaestor_actors.cluster.member import Member
+from quaestor_actors.cluster.member import BaseCluster
 from quaestor_actors.cluster.peer import Peer
 
 _PARAMETER = re.compile(r"[{<]|^:")
-"""As in `{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
-_ANY_REST = re.compile(r"<path:|:path[}>]|\*")
+"""The pattern of a path parameter: `{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
+_CATCH_ALL_PARAMETER = re.compile(r"<path:|:path[}>]|\*")
 """A parameter that may contain slashes."""
 
 
-class Paths:
-    """Paths, each with all below it."""
+class PathPrefixes:
+    """A set of paths, each of which also matches all paths below it."""
 
     def __init__(self, paths: Sequence[str] | str) -> None:
-        """Take them with or without a slash at either end; a single text is one path."""
+        """Take the paths, with or without a slash at either end; a single string is one path."""
         given = (paths,) if isinstance(paths, str) else paths
-        self._patterns = tuple(_compile(f"/{path.strip('/')}".rstrip("/")) for path in given)
+        self._patterns = tuple(_compile_prefix(f"/{path.strip('/')}".rstrip("/")) for path in given)
 
     def __contains__(self, path: str) -> bool:
         return any(pattern.match(path) for pattern in self._patterns)
 
 
-def _compile(root: str) -> re.Pattern[str]:
+def _compile_prefix(root: str) -> re.Pattern[str]:
     """Return the pattern of a path and all below it. A segment with a parameter stands for any segment."""
     pattern = ""
     for segment in root.split("/")[1:]:
-        if _ANY_REST.search(segment):
+        if _CATCH_ALL_PARAMETER.search(segment):
             return re.compile(f"{pattern}/")
         pattern += "/[^/]*" if _PARAMETER.search(segment) else re.escape(f"/{segment}")
     return re.compile(rf"{pattern}(?:/|\Z)" if pattern else "")
 
 
-def other_leader(cluster: Member) -> Peer | None:
+def find_other_leader(cluster: BaseCluster) -> Peer | None:
     """Return the leader; None: there is none, or it is this process, which does not answer: its term is ending."""
     leader = cluster.get_leader_info()
     return None if leader is None or leader.identifier == cluster.identifier else leader
 
 
-def address_of(leader: Peer, key: str) -> str | None:
-    """Return the address in a leader's metadata; None: there is none that could be one.
+def find_leader_address(leader: Peer, key: str) -> str | None:
+    """Return the address in a leader's metadata; None: there is no valid address.
 
     A port alone stands for that port on the leader's host.
     """

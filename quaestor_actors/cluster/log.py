@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     import logging
 
 
-def log() -> logging.Logger:
+def get_logger() -> logging.Logger:
     """Return the logger. Most members never need it, and its module takes a fifth of the SDK's time to load."""
     import logging  # noqa: PLC0415
 

@@ -8,41 +8,41 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from quaestor_actors.cluster.errors import MessageError
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.join_request import to_json_object
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Peer
-from quaestor_actors.cluster.terms import boot_clock
-from quaestor_actors.cluster.view import marked
-from quaestor_actors.cluster.wish import json_object
-from quaestor_actors.util.tracing import trace_context
+from quaestor_actors.cluster.terms import read_boot_clock
+from quaestor_actors.cluster.view import with_leader_flag
+from quaestor_actors.util.tracing import build_trace_headers
 
 ANSWER_TIMEOUT_S = 10.0
-SPARE_S = 1.0
-"""How much longer a question takes than its answer, so that the daemon can say why there is none."""
+ANSWER_GRACE_S = 1.0
+"""The extra seconds to wait after a question's timeout, so that the daemon can report why it failed."""
 
 
 class Stats(NamedTuple):
-    """Figures of one member."""
+    """The statistics of one member."""
 
     members: int
     leads: bool
     terms: int
-    """How often this process has begun to lead."""
+    """The number of times that this process has become leader."""
     leader_changes: int
-    """How many changes of leader this process has seen."""
+    """The number of leader changes that this process has seen."""
     is_etcd_lost: bool
     """Whether etcd, or the peers daemon, does not answer."""
 
 
-class Member:
+class BaseCluster:
     """The part of `Cluster` that never waits."""
 
-    def __init__(self, group: str, membership: Membership) -> None:
+    def __init__(self, group: str, membership: GroupMembership) -> None:
         """Take the membership of this process."""
         self.group = group
         self._membership = membership
-        self._mark = os.urandom(6).hex()
-        """The beginning of the keys of all questions that this member asks."""
-        self._questions = count(1)
+        self._key_prefix = os.urandom(6).hex()
+        """The prefix of the keys of all questions that this member asks."""
+        self._question_numbers = count(1)
 
     @property
     def identifier(self) -> str:
@@ -52,24 +52,25 @@ class Member:
     @property
     def trouble(self) -> str:
         """The reason why etcd or the peers daemon does not answer; empty: it does."""
-        return self._membership.trouble
+        return self._membership.last_error
 
     def is_leader(self) -> bool:
         """Return whether this process leads, at this moment. Ask each time, and do not keep the answer."""
-        return self._membership.lead is not None
+        return self._membership.current_term is not None
 
     def get_leader_info(self) -> Peer | None:
         """Return the leader, which may be this process; None: no member leads, or this host has lost etcd."""
-        return self._membership.leader()
+        return self._membership.get_leader()
 
     def members(self) -> tuple[Peer, ...]:
         """Return all members, this one included, in the order of their identifiers.
 
         A member whose lease has ended is missing until it has a new one. So the result may be empty.
         """
-        peers, leader = self._membership.view.peers, self._membership.leader()
+        peers, leader = self._membership.view.peers, self._membership.get_leader()
         return tuple(
-            marked(peers[name], is_leader=leader is not None and name == leader.identifier) for name in sorted(peers)
+            with_leader_flag(peers[name], is_leader=leader is not None and name == leader.identifier)
+            for name in sorted(peers)
         )
 
     def update(self, *, metadata: Mapping[str, Any] | None = None, standby: bool | None = None) -> None:
@@ -80,10 +81,10 @@ class Member:
         """
         fields: dict[str, Any] = {}
         if metadata is not None:
-            fields["metadata"] = json_object("metadata", metadata)
+            fields["metadata"] = to_json_object("metadata", metadata)
         if standby is not None:
             fields["standby"] = bool(standby)
-        self._membership.change(fields)
+        self._membership.update_join_request(fields)
 
     def tell(self, to: str, message: Any) -> None:
         """Send a member a message without waiting for anything. It arrives once, or never.
@@ -99,28 +100,28 @@ class Member:
         self._membership.check_is_member()
         if to not in self._membership.view.peers:
             raise MessageError(f"{self.group} has no member {to}")
-        self._tell(to, message)
+        self._post_message(to, message)
 
     def tell_all(self, message: Any) -> None:
         """Send all other members a message, like `tell`."""
         self._membership.check_is_member()
-        self._tell(None, message)
+        self._post_message(None, message)
 
-    def _tell(self, to: str | None, message: Any) -> None:
-        if lack := self._membership.outbox.lack_of("messages"):
-            raise MessageError(lack)
+    def _post_message(self, to: str | None, message: Any) -> None:
+        if missing_feature := self._membership.outbox.explain_missing_ability("messages"):
+            raise MessageError(missing_feature)
         if self._membership.outbox.is_behind:
             raise MessageError("too many messages wait for the peers daemon: send fewer, or use `ask`, which waits")
-        self._membership.post({"tell": {"to": to, **_content_of(message)}})
+        self._membership.post({"tell": {"to": to, **_encode_with_trace(message)}})
 
-    def _question(self, to: str | None, message: Any, timeout_s: float) -> dict[str, Any]:
+    def _build_question(self, to: str | None, message: Any, timeout_s: float) -> dict[str, Any]:
         """Return the request that asks a member, or the leader."""
         return {
             "to": to,
-            "key": f"{self._mark}-{next(self._questions)}",
+            "key": f"{self._key_prefix}-{next(self._question_numbers)}",
             "timeout_s": timeout_s,
-            "until": boot_clock() + timeout_s,
-            **_content_of(message),
+            "until": read_boot_clock() + timeout_s,
+            **_encode_with_trace(message),
         }
 
     def stats(self) -> Stats:
@@ -128,14 +129,14 @@ class Member:
         return Stats(
             members=len(self._membership.view.peers),
             leads=self.is_leader(),
-            terms=self._membership.terms,
+            terms=self._membership.term_count,
             leader_changes=self._membership.leader_changes,
             is_etcd_lost=bool(self.trouble),
         )
 
 
-def _content_of(message: Any) -> dict[str, Any]:
-    from quaestor_actors.cluster.letters import content_of  # noqa: PLC0415 - only few members send messages
+def _encode_with_trace(message: Any) -> dict[str, Any]:
+    from quaestor_actors.cluster.message_content import encode_content  # noqa: PLC0415 - only few members send messages
 
-    trace = trace_context()
-    return {**content_of(message), **({"trace": trace} if trace else {})}
+    trace = build_trace_headers()
+    return {**encode_content(message), **({"trace": trace} if trace else {})}

@@ -1,7 +1,7 @@
-"""One process as a member of one group: a thread that talks to the peers daemon, and the knowledge that it brings.
+"""One process's membership in one group: a thread that talks to the peers daemon, and its view of the group.
 
-The thread runs no code of the user, and no other thread sends anything, so nothing of the user's can delay the signs of
-life. It starts the daemon if none runs, and joins again whenever the connection breaks.
+The thread runs no user code, and no other thread sends anything, so user code cannot delay the heartbeats. It starts
+the daemon if none runs, and joins again whenever the connection breaks.
 """
 
 from __future__ import annotations
@@ -18,129 +18,131 @@ from contextlib import contextmanager
 from math import ceil, inf
 from typing import TYPE_CHECKING, Any
 
-from quaestor_actors.cluster.door import Door, Message, connect
+from quaestor_actors.cluster.control_socket import DaemonConnection, Message, connect
 from quaestor_actors.cluster.errors import (
     ClusterError,
     IdentifierTakenError,
     JoinError,
 )
-from quaestor_actors.cluster.log import log
-from quaestor_actors.cluster.outbox import Outbox
+from quaestor_actors.cluster.log import get_logger
+from quaestor_actors.cluster.outbox import MemberOutbox
 from quaestor_actors.cluster.peer import Event, LeaderChanged, Peer
-from quaestor_actors.cluster.request import Request
-from quaestor_actors.cluster.terms import Lead, Terms, Work, boot_clock
-from quaestor_actors.cluster.view import NOTHING, differences, peer_of, view_of
+from quaestor_actors.cluster.request import DaemonRequest
+from quaestor_actors.cluster.terms import LeaderWork, TermState, TermTracker, read_boot_clock
+from quaestor_actors.cluster.view import EMPTY_VIEW, build_view, diff_views, parse_peer
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.starting import Starter
+    from quaestor_actors.cluster.daemon_starter import DaemonStarter
 
 START_TIMEOUT_S = 20.0
-LOOK_S = 0.01
-MOST_LOOK_S = 0.1
-"""The pauses between looks for the daemon grow to this: hundreds of members may wait for it on one processor."""
-RETRY_S = 1.0
-"""The pause before the member joins again after a refusal, or after a connection that brought nothing."""
-LEFT_TIMEOUT_S = 2.0
+FIRST_POLL_INTERVAL_S = 0.01
+MAX_POLL_INTERVAL_S = 0.1
+"""The longest interval between polls for the daemon. Hundreds of members may wait for it on one CPU."""
+REJOIN_DELAY_S = 1.0
+"""The delay before the member joins again after a refusal, or after a connection on which it never joined."""
+LEAVE_ANSWER_TIMEOUT_S = 2.0
 """How long a member that leaves waits for the daemon's answer."""
-SIGNALS_S = 1.0
-"""The longest wait at once. Python may miss a signal that comes just before a wait, and handles it after the wait."""
+MAX_WAIT_SLICE_S = 1.0
+"""The longest single wait. Python may miss a signal that comes just before a wait, and handle it only after."""
 
-ANSWERS = frozenset({"answered", "handed", "message", "value", "written"})
+ANSWER_MESSAGES = frozenset({"answered", "handed", "message", "value", "written"})
 """Messages that change nothing for which `wait_until` waits: each of them wakes its own thread or task."""
 
 Listener = Callable[[Event | None], object]
-"""Gets each event, and None at the end. It must not block."""
+"""A function that gets each event, and None at the end. It must not block."""
 
-MOST_EARLY = 1000
-"""So many messages wait for the function that handles them."""
-SEND_S = 0.05
-"""After this time of sending, the thread reads what has come, however much there is to send."""
+MAX_EARLY_MESSAGES = 1000
+"""The maximum number of messages that are kept until the program sets a handler."""
+MAX_SEND_SLICE_S = 0.05
+"""The seconds of sending after which the thread reads its input, however much is left to send."""
 
 
-class Membership:
-    """A member. All methods may be called from any thread, and from signal handlers."""
+class GroupMembership:
+    """This process's membership in a group. All methods may be called from any thread, and from signal handlers."""
 
-    def __init__(self, wish: Mapping[str, Any], *, folder: str) -> None:
+    def __init__(self, join_request: Mapping[str, Any], *, directory: str) -> None:
         """Begin to join.
 
         Args:
-            wish: the fields of `join`: docs/peers-protocol.md.
-            folder: that of the peers daemon.
+            join_request: the fields of `join`: docs/peers-protocol.md.
+            directory: the directory of the peers daemon.
         """
-        self._wish = {name: value for name, value in wish.items() if value is not None}
-        self._folder = folder
+        self._join_request = {name: value for name, value in join_request.items() if value is not None}
+        self._directory = directory
         self._pid = os.getpid()
-        self._lease_s = float(self._wish.get("lease_s", 5.0))
-        self.view = NOTHING
+        self._lease_s = float(self._join_request.get("lease_s", 5.0))
+        self.view = EMPTY_VIEW
         self.identifier = ""
         self.etcd = ""
         self.leader_changes = 0
         self._peers: dict[str, Peer] = {}
         self._leader = ""
         """The identifier of the leader, as the daemon says; empty: no member leads."""
-        self._until = 0.0
-        """Until when the knowledge about the group is certain."""
+        self._view_valid_until = 0.0
+        """The time until which the view of the group is certain."""
         self._awaits_term = False
         """Whether the daemon is about to say if this process leads. Until then, the view stays as it was."""
-        self._delayed: list[tuple[str, Any]] = []
-        """The messages about a term that begins when the copies of states are read again. They may lack a restore."""
-        self._has_news = False
-        """Whether the daemon has told anything that is not in the view yet."""
-        self._reasons: dict[str, str] = {}
-        self._why = ""
-        self._broken = self._etcd_trouble = ""
+        self._delayed_messages: list[tuple[str, Any]] = []
+        """The messages about a new term, held until the state copies are read again: those may miss a restore."""
+        self._has_unpublished_updates = False
+        """Whether the daemon has sent an update that is not in the view yet."""
+        self._leave_reasons: dict[str, str] = {}
+        self._leader_change_reason = ""
+        self._daemon_error = self._etcd_error = ""
         self._failure: ClusterError | None = None
         self._has_joined = False
         self._is_connected = False
-        """Whether the member has joined over the present connection."""
+        """Whether the member has joined over the current connection."""
         self._is_leaving = self._is_over = False
-        self._silent_at = inf
-        """When the signs of life end, so that the present term does."""
-        self._left_by = inf
-        self._heard_at = self._alive_at = self._due_at = 0.0
-        self.outbox = Outbox()
-        self._changes: dict[str, Any] = {}
-        """Changes of the wish that the daemon has yet to get."""
+        self._heartbeats_end_at = inf
+        """The time at which the heartbeats stop, which ends the current term."""
+        self._leave_deadline = inf
+        self._last_received_at = self._next_heartbeat_at = self._next_poll_at = 0.0
+        self.outbox = MemberOutbox()
+        self._unsent_changes: dict[str, Any] = {}
+        """The changes to the join request that have not been sent to the daemon yet."""
         # Both change without the lock: a finalizer must not wait for it, because this thread may have ended with it.
         self._listeners: dict[int, Listener] = {}
         self._wakers: dict[int, Callable[[], None]] = {}
-        self._door: Door | None = None
-        self._bell = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        """Wakes the thread; -1: it has ended."""
+        self._connection: DaemonConnection | None = None
+        self._wakeup_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        """The eventfd that wakes the thread; -1: the thread has ended."""
         self.lock = threading.RLock()
-        """Everything here changes under it."""
-        self._changed = threading.Condition(self.lock)
-        self._early: deque[Mapping[str, Any]] = deque(maxlen=MOST_EARLY)
+        """The lock under which all state of the membership changes."""
+        self._change_condition = threading.Condition(self.lock)
+        self._early_messages: deque[Mapping[str, Any]] = deque(maxlen=MAX_EARLY_MESSAGES)
         """Messages that came before the program had a function for them."""
-        self._take_message: Callable[[Mapping[str, Any]], object] = self._early.append
-        self._terms = Terms(wish["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_stop)
+        self._message_handler: Callable[[Mapping[str, Any]], object] = self._early_messages.append
+        self._terms = TermTracker(
+            join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_stop
+        )
         _memberships.add(self)
-        threading.Thread(target=self._run, name=f"member of {wish['group']}", daemon=True).start()
+        threading.Thread(target=self._run, name=f"member of {join_request['group']}", daemon=True).start()
 
-    # What is known at this moment
+    # Current state
 
     @property
-    def lead(self) -> Lead | None:
-        """The present term of this process; None: it does not lead."""
-        found = self._terms.lead
-        return None if found is None or self.is_over else found
+    def current_term(self) -> TermState | None:
+        """The current term of this process; None: it does not lead."""
+        term = self._terms.current_term
+        return None if term is None or self.is_over else term
 
-    def leader(self) -> Peer | None:
+    def get_leader(self) -> Peer | None:
         """Return the leader; None: no member leads, or this host has lost its connection to etcd."""
         leader = self.view.leader
-        if leader is None or boot_clock() >= self._until:
+        if leader is None or read_boot_clock() >= self._view_valid_until:
             return None
-        return None if leader.identifier == self.identifier and self.lead is None else leader
+        return None if leader.identifier == self.identifier and self.current_term is None else leader
 
     @property
-    def terms(self) -> int:
-        """How often this process has begun to lead."""
+    def term_count(self) -> int:
+        """The number of times that this process has become leader."""
         return self._terms.count
 
     @property
-    def trouble(self) -> str:
+    def last_error(self) -> str:
         """The reason why etcd or the daemon does not answer; empty: it does."""
-        return self._broken or self._etcd_trouble
+        return self._daemon_error or self._etcd_error
 
     @property
     def has_joined(self) -> bool:
@@ -163,22 +165,24 @@ class Membership:
         return self._is_leaving and not self.is_forked
 
     def check_joined(self, timeout_s: float) -> None:
-        """Complain after a time in which the member has not joined.
+        """Raise an error if the member has not joined after waiting for `timeout_s`.
 
         Raises:
             JoinError: it has not.
         """
         if not self._has_joined:
-            silent = "the peers daemon does not answer" if self._door is None else "etcd does not answer"
-            raise JoinError(f"cannot join {self._wish['group']} within {timeout_s:g} s: {self.trouble or silent}")
+            silent = "the peers daemon does not answer" if self._connection is None else "etcd does not answer"
+            raise JoinError(
+                f"cannot join {self._join_request['group']} within {timeout_s:g} s: {self.last_error or silent}"
+            )
 
-    def check(self, condition: Callable[[], bool]) -> bool:
+    def check_condition(self, condition: Callable[[], bool]) -> bool:
         """Return whether a condition holds.
 
         Raises:
             ClusterError: it does not, and never will: the member cannot join, or has left.
         """
-        with self._changed:
+        with self._change_condition:
             if condition():
                 return True
             if self._failure is not None:
@@ -187,41 +191,41 @@ class Membership:
             return False
 
     @property
-    def why_over(self) -> str:
+    def end_reason(self) -> str:
         """The reason why this process is no member any more; empty: it is one, or joins."""
         if self.is_forked:
             return "this process was forked from a member, and is none itself: make a Cluster of its own in it"
         return "this process has left the group" if self._is_over else ""
 
     def check_is_member(self) -> None:
-        """Complain if this process is no member any more.
+        """Raise an error if this process is no longer a member.
 
         Raises:
             ClusterError: it has left, or was forked from a member.
         """
-        if why := self.why_over:
+        if why := self.end_reason:
             raise ClusterError(why)
 
     # Waiting
 
     def wait_until(self, condition: Callable[[], bool], timeout_s: float | None) -> bool:
-        """Wait for a condition, which is looked at after each change; return whether it holds.
+        """Wait for a condition, which is checked after each change; return whether it holds.
 
         Raises:
             ClusterError: the member cannot join, or has left.
         """
         end = inf if timeout_s is None else time.monotonic() + timeout_s
-        with self._changed:
-            while not self.check(condition):
+        with self._change_condition:
+            while not self.check_condition(condition):
                 left_s = end - time.monotonic()
                 if left_s <= 0:
                     return False
-                self._changed.wait(min(left_s, SIGNALS_S))
+                self._change_condition.wait(min(left_s, MAX_WAIT_SLICE_S))
             return True
 
     @contextmanager
-    def waking(self, waker: Callable[[], None]) -> Iterator[None]:
-        """Call a function after each change, on any thread. It must not block."""
+    def register_waker(self, waker: Callable[[], None]) -> Iterator[None]:
+        """Call a function after each change, on any thread, while the block runs. It must not block."""
         self._wakers[id(waker)] = waker
         try:
             yield
@@ -230,34 +234,34 @@ class Membership:
 
     def _wake_all(self) -> None:
         """Wake all threads and tasks that wait for a change; the caller holds the lock."""
-        self._changed.notify_all()
+        self._change_condition.notify_all()
         for waker in tuple(self._wakers.values()):
             waker()
 
-    def _ring(self) -> None:
+    def _wake_thread(self) -> None:
         """Wake the thread; the caller holds the lock."""
-        if self._bell >= 0:
-            os.eventfd_write(self._bell, 1)
+        if self._wakeup_fd >= 0:
+            os.eventfd_write(self._wakeup_fd, 1)
 
     # Events
 
-    def listen(self, listener: Listener) -> None:
-        """Send the present state as events, and then each change, until `unlisten`."""
-        with self._changed:
-            for event in differences(NOTHING, self.view, {}, "it leads already"):
+    def add_listener(self, listener: Listener) -> None:
+        """Send a listener the current state as events, and then each change, until `remove_listener`."""
+        with self._change_condition:
+            for event in diff_views(EMPTY_VIEW, self.view, {}, "it leads already"):
                 listener(event)
             if self.is_over:
                 listener(None)
             self._listeners[id(listener)] = listener
 
-    def unlisten(self, listener: Listener) -> None:
+    def remove_listener(self, listener: Listener) -> None:
         """Send no more events."""
         self._listeners.pop(id(listener), None)
 
     # Work in a term
 
-    def begin_work(self, worker: int, *, exits: bool) -> tuple[Lead, Work] | None:
-        """Note that a function of the user runs in the present term: the next member leads only after its end.
+    def begin_work(self, worker: int, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
+        """Record that a user function runs in the current term: the next member leads only after it ends.
 
         Args:
             worker: the thread or task that runs the function.
@@ -266,22 +270,22 @@ class Membership:
         Returns:
             The arguments of `end_work`; None: this process does not lead, so the function must not begin.
         """
-        with self._changed:
-            if (lead := self.lead) is None:
+        with self._change_condition:
+            if (lead := self.current_term) is None:
                 return None
-            work = Work(worker, exits)
+            work = LeaderWork(worker, exits)
             lead.works.append(work)
             return lead, work
 
-    def end_work(self, lead: Lead, work: Work, failure: str = "") -> None:
-        """Note that a function of the user has ended; after a failure, another member is to lead."""
+    def end_work(self, lead: TermState, work: LeaderWork, failure: str = "") -> None:
+        """Record that a user function has ended; after a failure, another member is to lead."""
         if sys.is_finalizing():
             # A coroutine that was never finished. The thread may have ended while it held the lock.
             return
-        with self._changed:
+        with self._change_condition:
             self._terms.end_work(lead, work, failure)
             self._wake_all()
-            self._ring()
+            self._wake_thread()
 
     def _confirm_stop(self, token: int, why: str) -> None:
         if not self._is_leaving:
@@ -290,69 +294,69 @@ class Membership:
 
     # Requests
 
-    def change(self, fields: Mapping[str, Any]) -> None:
+    def update_join_request(self, fields: Mapping[str, Any]) -> None:
         """Change the metadata, or whether the member may lead.
 
         Raises:
             ClusterError: this process is no member.
         """
-        with self._changed:
+        with self._change_condition:
             self.check_is_member()
-            self._wish |= fields
-            self._changes |= fields
-            self._ring()
+            self._join_request |= fields
+            self._unsent_changes |= fields
+            self._wake_thread()
 
-    def begin(self, request: Request) -> None:
+    def submit_request(self, request: DaemonRequest) -> None:
         """Ask the daemon a question. Wait for `answer`, and in any case call `outbox.forget` then.
 
         Raises:
             ClusterError: this process is no member.
         """
-        with self._changed:
+        with self._change_condition:
             self.check_is_member()
-            self.outbox.ask(request, self._terms.lead_of(request.worker))
-            self._ring()
+            self.outbox.add_request(request, self._terms.find_worker_term(request.worker))
+            self._wake_thread()
 
     def ask(self, name: str, fields: Mapping[str, Any], timeout_s: float | None = None) -> Message:
-        """Ask the daemon a question, and return the answer; the errors are those of `Request.outcome`."""
+        """Ask the daemon a question, and return the answer; the errors are those of `DaemonRequest.unwrap_answer`."""
         # Like `wait_until`, this gives up the lock, which a signal handler may have from what it has interrupted.
         answered = threading.Condition(self.lock)
-        request = Request(name, fields, threading.get_ident(), answered.notify, timeout_s)
-        self.begin(request)
+        request = DaemonRequest(name, fields, threading.get_ident(), answered.notify, timeout_s)
+        self.submit_request(request)
         end = time.monotonic() + request.timeout_s
         try:
             with answered:
                 while request.answer is None and (left_s := end - time.monotonic()) > 0:
-                    answered.wait(min(left_s, SIGNALS_S))
+                    answered.wait(min(left_s, MAX_WAIT_SLICE_S))
         finally:
             self.outbox.forget(request)
-        return request.outcome()
+        return request.unwrap_answer()
 
     # Messages
 
     def post(self, message: Message) -> None:
         """Send the daemon a message that needs no answer. While there is no connection, it waits."""
-        with self._changed:
+        with self._change_condition:
             self.outbox.post(message)
-            self._ring()
+            self._wake_thread()
 
-    def take_messages(self, take: Callable[[Mapping[str, Any]], object]) -> None:
+    def set_message_handler(self, handler: Callable[[Mapping[str, Any]], object]) -> None:
         """Call a function for each message of another member. It must not block, and raise no error."""
-        with self._changed:
-            self._take_message = take
-            while self._early:
-                take(self._early.popleft())
+        with self._change_condition:
+            self._message_handler = handler
+            while self._early_messages:
+                handler(self._early_messages.popleft())
 
     # Leaving
 
-    def begin_to_leave(self, timeout_s: float) -> None:
+    def start_leaving(self, timeout_s: float) -> None:
         """Leave the group as soon as no work runs in a term any more. After a time, the term ends by itself."""
-        with self._changed:
+        with self._change_condition:
             self._is_leaving = True
-            self._silent_at = min(self._silent_at, boot_clock() + timeout_s)
+            self._heartbeats_end_at = min(self._heartbeats_end_at, read_boot_clock() + timeout_s)
             self._terms.stop("it leaves the group")
             self._wake_all()
-            self._ring()
+            self._wake_thread()
 
     def has_left(self, worker: int) -> bool:
         """Return whether the member has left, or waits only for the work that a thread or task runs itself."""
@@ -362,7 +366,7 @@ class Membership:
         """Leave the group. Work that runs on other threads or tasks gets the time to end first."""
         if self.is_over:
             return
-        self.begin_to_leave(timeout_s)
+        self.start_leaving(timeout_s)
         self.wait_until(lambda: self.has_left(worker), timeout_s)
 
     # The thread
@@ -370,66 +374,66 @@ class Membership:
     def _run(self) -> None:
         try:
             while not self._is_over:
-                self._talk()
-            while (at := self._terms.look(boot_clock())) < inf:
-                time.sleep(max(0.0, at - boot_clock()))
+                self._run_connection()
+            while (at := self._terms.enforce_deadlines(read_boot_clock())) < inf:
+                time.sleep(max(0.0, at - read_boot_clock()))
         finally:
-            self._end()
-            with self._changed:
-                bell, self._bell = self._bell, -1
-                os.close(bell)
+            self._end_membership()
+            with self._change_condition:
+                wakeup_fd, self._wakeup_fd = self._wakeup_fd, -1
+                os.close(wakeup_fd)
 
-    def _talk(self) -> None:
-        """Connect, join, and stay in connection as long as possible."""
+    def _run_connection(self) -> None:
+        """Connect, join, and exchange messages for as long as the connection lasts."""
         try:
-            self._door = self._open_door()
-            if self._door is not None:
-                with self._changed:
-                    wish, self._changes = dict(self._wish), {}
-                self._door.send({"join": wish})
-                while not self._is_over and self._go_on(self._door):
+            self._connection = self._connect_or_start_daemon()
+            if self._connection is not None:
+                with self._change_condition:
+                    join_request, self._unsent_changes = dict(self._join_request), {}
+                self._connection.send({"join": join_request})
+                while not self._is_over and self._exchange_messages(self._connection):
                     pass
         except JoinError as error:
             if not self._has_joined:
                 self._failure = error
-                self._end()
+                self._end_membership()
                 return
-            self._set_trouble(str(error))
+            self._record_daemon_error(str(error))
             self._is_connected = False
         except OSError as error:
-            self._set_broken(f"the connection to the peers daemon broke: {error.strerror or error}")
+            self._record_connection_loss(f"the connection to the peers daemon broke: {error.strerror or error}")
         except (ValueError, KeyError, TypeError) as error:
-            self._set_trouble(f"the peers daemon has sent an unusable message: {error!r}")
+            self._record_daemon_error(f"the peers daemon has sent an unusable message: {error!r}")
             self._is_connected = False
         finally:
             was_connected = self._disconnect()
         if not was_connected:
-            self._pause(RETRY_S)
+            self._sleep_and_poll(REJOIN_DELAY_S)
 
-    def _open_door(self) -> Door | None:
+    def _connect_or_start_daemon(self) -> DaemonConnection | None:
         """Connect to the daemon; start it if there is none. Return None if the member leaves meanwhile."""
-        starter: Starter | None = None
-        pause_s = LOOK_S
+        starter: DaemonStarter | None = None
+        delay_s = FIRST_POLL_INTERVAL_S
         end = time.monotonic() + START_TIMEOUT_S
         try:
             while not self._is_over:
                 try:
-                    return connect(self._folder)
+                    return connect(self._directory)
                 except PermissionError as error:
                     raise JoinError(
-                        f"cannot use {self._folder}: {error}; QUAESTOR_PEERS_DIR names another directory"
+                        f"cannot use {self._directory}: {error}; QUAESTOR_PEERS_DIR names another directory"
                     ) from error
                 except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError) as error:
                     if time.monotonic() > end:
-                        raise JoinError(f"the peers daemon does not start; see {self._folder}/daemon.log") from error
+                        raise JoinError(f"the peers daemon does not start; see {self._directory}/daemon.log") from error
                 if starter is None:
-                    from quaestor_actors.cluster.starting import Starter  # noqa: PLC0415 - most members find a daemon
+                    from quaestor_actors.cluster.daemon_starter import DaemonStarter  # noqa: PLC0415 - most members find a daemon
 
-                    needs_etcd = not {"etcd", "member", "hosts"} & self._wish.keys()
-                    starter = Starter(self._folder, needs_etcd=needs_etcd)
-                starter.look()
-                self._pause(pause_s)
-                pause_s = min(MOST_LOOK_S, 1.5 * pause_s)
+                    needs_etcd = not {"etcd", "member", "hosts"} & self._join_request.keys()
+                    starter = DaemonStarter(self._directory, needs_etcd=needs_etcd)
+                starter.poll()
+                self._sleep_and_poll(delay_s)
+                delay_s = min(MAX_POLL_INTERVAL_S, 1.5 * delay_s)
         finally:
             if starter is not None:
                 starter.close()
@@ -437,84 +441,84 @@ class Membership:
 
     def _disconnect(self) -> bool:
         """Close the connection, and return whether the member had joined over it."""
-        with self._changed:
-            door, self._door = self._door, None
+        with self._change_condition:
+            connection, self._connection = self._connection, None
             was_connected, self._is_connected = self._is_connected, False
-            self._delayed.clear()
-            self.outbox.disconnected()
+            self._delayed_messages.clear()
+            self.outbox.on_disconnected()
             self._wake_all()
-        if door is not None:
+        if connection is not None:
             # A child that was forked at the wrong moment may still have the connection open.
-            door.shut()
-            door.close()
+            connection.shutdown()
+            connection.close()
         return was_connected
 
-    def _pause(self, duration_s: float) -> None:
-        """Wait, and look after the terms meanwhile."""
-        end = boot_clock() + duration_s
-        while not self._is_over and (now := boot_clock()) < end:
-            self._wait(min(self._look(), end) - now)
+    def _sleep_and_poll(self, duration_s: float) -> None:
+        """Wait for a duration, and keep processing the deadlines of terms meanwhile."""
+        end = read_boot_clock() + duration_s
+        while not self._is_over and (now := read_boot_clock()) < end:
+            self._wait_for_message(min(self._process_deadlines(), end) - now)
 
-    def _go_on(self, door: Door) -> bool:
-        """Send what there is, and handle what comes next; return whether the connection goes on."""
-        at = self._look()
+    def _exchange_messages(self, connection: DaemonConnection) -> bool:
+        """Send pending messages, and handle the next ones that arrive; return whether the connection is open."""
+        at = self._process_deadlines()
         if self._is_connected:
-            self._send_all(door)
-            at = 0.0 if self.outbox else min(at, self._alive_at)
-        if self._is_over or not self._wait(at - boot_clock(), door):
+            self._send_all(connection)
+            at = 0.0 if self.outbox else min(at, self._next_heartbeat_at)
+        if self._is_over or not self._wait_for_message(at - read_boot_clock(), connection):
             return True
-        goes_on = door.read()
-        with self._changed:
-            has_news = not goes_on
-            for message in door.messages():
+        is_open = connection.read()
+        with self._change_condition:
+            has_updates = not is_open
+            for message in connection.iter_messages():
                 for name, fields in message.items():
                     self._handle_or_delay(name, fields)
-                    has_news = has_news or name not in ANSWERS
-            while self._delayed and not self._is_over and not self.outbox.has_outdated:
-                self._handle(*self._delayed.pop(0))
+                    has_updates = has_updates or name not in ANSWER_MESSAGES
+            while self._delayed_messages and not self._is_over and not self.outbox.has_outdated_answer:
+                self._handle_message(*self._delayed_messages.pop(0))
             if self._is_connected:
-                self._heard_at, self._broken = boot_clock(), ""
+                self._last_received_at, self._daemon_error = read_boot_clock(), ""
             if self._has_joined and not self._awaits_term and not self._is_over:
-                self._publish()
-            if has_news:
+                self._publish_view()
+            if has_updates:
                 self._wake_all()
-        if not goes_on and not self._is_over:
-            self._set_broken("the peers daemon has ended, and starts again")
-        return goes_on
+        if not is_open and not self._is_over:
+            self._record_connection_loss("the peers daemon has ended, and starts again")
+        return is_open
 
-    def _wait(self, duration_s: float, door: Door | None = None) -> bool:
+    def _wait_for_message(self, duration_s: float, connection: DaemonConnection | None = None) -> bool:
         """Wait for a message, for another thread, or for a time; return whether there is a message."""
         poller = select.poll()
-        poller.register(self._bell, select.POLLIN)
-        if door is not None:
-            poller.register(door, select.POLLIN)
+        poller.register(self._wakeup_fd, select.POLLIN)
+        if connection is not None:
+            poller.register(connection, select.POLLIN)
         found = {descriptor for descriptor, _ in poller.poll(ceil(1000 * max(0.0, min(duration_s, 60.0))))}
-        if self._bell in found:
-            os.eventfd_read(self._bell)
-        return door is not None and door.fileno() in found
+        if self._wakeup_fd in found:
+            os.eventfd_read(self._wakeup_fd)
+        return connection is not None and connection.fileno() in found
 
-    def _send_all(self, door: Door) -> None:
-        now = boot_clock()
-        if now >= self._alive_at:
+    def _send_all(self, connection: DaemonConnection) -> None:
+        now = read_boot_clock()
+        if now >= self._next_heartbeat_at:
             # If this process was paused, the daemon's answers may wait unread.
-            was_on_time = now < self._alive_at + 1.0
-            self._alive_at = now + min(1.0, self._lease_s / 5)
-            if now < self._silent_at:
-                door.send({"alive": {}})
-            if was_on_time and now > self._heard_at + self._lease_s:
-                self._set_trouble("the peers daemon does not answer")
-        with self._changed:
-            changes, self._changes = self._changes, {}
+            was_on_time = now < self._next_heartbeat_at + 1.0
+            self._next_heartbeat_at = now + min(1.0, self._lease_s / 5)
+            if now < self._heartbeats_end_at:
+                connection.send({"alive": {}})
+            if was_on_time and now > self._last_received_at + self._lease_s:
+                self._record_daemon_error("the peers daemon does not answer")
+        with self._change_condition:
+            changes, self._unsent_changes = self._unsent_changes, {}
         if changes:
-            door.send({"change": changes})
-        self.outbox.send(door, now + SEND_S)
+            connection.send({"change": changes})
+        self.outbox.send_queued(connection, now + MAX_SEND_SLICE_S)
 
-    def _look(self) -> float:
-        """Do what is due at this moment, and return when the next look is."""
-        with self._changed:
-            now = boot_clock()
-            at = self._terms.look(now)
-            for request in self.outbox.pending:
+    def _process_deadlines(self) -> float:
+        """Handle all deadlines that have passed, and return the time of the next one."""
+        with self._change_condition:
+            now = read_boot_clock()
+            at = self._terms.enforce_deadlines(now)
+            for request in self.outbox.pending_requests:
                 due = inf if request.lead is None else self._terms.find_answer_deadline(request.lead)
                 if now < due:
                     at = min(at, due)
@@ -522,153 +526,153 @@ class Membership:
                     # Otherwise the work would outlive its term, and the process would end.
                     request.fail("etcd", "the term has ended before the answer, and the request may have taken effect")
             if self.view.leader is not None:
-                if self.leader() is None:
-                    self._publish()
+                if self.get_leader() is None:
+                    self._publish_view()
                 else:
-                    at = min(at, self._until)
+                    at = min(at, self._view_valid_until)
             if self._is_leaving and not self._is_over and not self._terms.is_working:
-                if self._left_by == inf:
-                    self._left_by = now + LEFT_TIMEOUT_S
+                if self._leave_deadline == inf:
+                    self._leave_deadline = now + LEAVE_ANSWER_TIMEOUT_S
                     self.post({"leave": {}})
-                if not self._has_joined or now >= self._left_by:
-                    self._end()
-                at = min(at, self._left_by)
-            if now >= self._due_at:
+                if not self._has_joined or now >= self._leave_deadline:
+                    self._end_membership()
+                at = min(at, self._leave_deadline)
+            if now >= self._next_poll_at:
                 # A term may have ended.
                 self._wake_all()
-            self._due_at = at
+            self._next_poll_at = at
             return at
 
     def _handle_or_delay(self, name: str, fields: Any) -> None:
         begins_term = name == "leads" and fields["token"] not in {None, self._terms.token}
-        if (begins_term and self.outbox.has_outdated) or (self._delayed and name in {"leads", "stop"}):
-            self._delayed.append((name, fields))
+        if (begins_term and self.outbox.has_outdated_answer) or (self._delayed_messages and name in {"leads", "stop"}):
+            self._delayed_messages.append((name, fields))
         else:
-            self._handle(name, fields)
+            self._handle_message(name, fields)
 
-    def _handle(self, name: str, fields: Any) -> None:
+    def _handle_message(self, name: str, fields: Any) -> None:
         match name:
             case "joined":
-                self._joined(fields)
+                self._on_joined(fields)
             case "refused":
                 error = IdentifierTakenError if fields["kind"] == "taken" else JoinError
                 raise error(fields["reason"])
             case "group":
-                self._group_changed(fields)
+                self._on_group_changed(fields)
             case "leads":
-                self._terms.set(fields["token"], fields["until"])
-                self._until, self._awaits_term, self._has_joined = fields["until"], False, True
+                self._terms.update_term(fields["token"], fields["until"])
+                self._view_valid_until, self._awaits_term, self._has_joined = fields["until"], False, True
             case "stop":
-                self._stop_came(fields)
+                self._on_stop_request(fields)
             case "trouble":
-                self._trouble_came(fields["reason"] or "")
+                self._on_etcd_error(fields["reason"] or "")
             case "left":
-                self._end()
+                self._end_membership()
             case "written" | "value" | "failed" | "handed" | "answered" | "state" | "stale":
                 self.outbox.receive(name, fields)
             case "message":
-                self._take_message(fields)
+                self._message_handler(fields)
             case _:
                 """A later version may send more."""
 
-    def _stop_came(self, fields: Mapping[str, Any]) -> None:
+    def _on_stop_request(self, fields: Mapping[str, Any]) -> None:
         self._terms.stop(fields["why"], token=fields["token"])
-        self._why = fields["why"]
-        for request in self.outbox.pending:
+        self._leader_change_reason = fields["why"]
+        for request in self.outbox.pending_requests:
             if request.name == "hand_over" and self._terms.runs_work(request.worker):
                 # The work itself has asked, and must end first.
                 request.finish({"handed": {}})
 
-    def _trouble_came(self, reason: str) -> None:
-        if reason and reason != self._etcd_trouble and not self._has_joined:
+    def _on_etcd_error(self, reason: str) -> None:
+        if reason and reason != self._etcd_error and not self._has_joined:
             # The program waits for it, and cannot say so itself.
-            log().warning("cannot join %s yet: %s", self._wish["group"], reason)
-        self._etcd_trouble = reason
+            get_logger().warning("cannot join %s yet: %s", self._join_request["group"], reason)
+        self._etcd_error = reason
 
-    def _joined(self, fields: Mapping[str, Any]) -> None:
+    def _on_joined(self, fields: Mapping[str, Any]) -> None:
         self.identifier, self.etcd = fields["identifier"], fields["etcd"]
         # A daemon that starts again must not give this process another name.
-        self._wish["identifier"] = self.identifier
-        self._peers = {each["identifier"]: peer_of(each) for each in fields["peers"]}
+        self._join_request["identifier"] = self.identifier
+        self._peers = {each["identifier"]: parse_peer(each) for each in fields["peers"]}
         self._leader = "" if fields["leader"] is None else fields["leader"]["identifier"]
-        assert self._door is not None  # noqa: S101 - it has brought this
-        self.outbox.connected(self._door.pid, fields.get("knows", ()))
-        self._is_connected = self._awaits_term = self._has_news = True
-        self._etcd_trouble = ""
+        assert self._connection is not None  # noqa: S101 - it has brought this
+        self.outbox.on_connected(self._connection.pid, fields.get("knows", ()))
+        self._is_connected = self._awaits_term = self._has_unpublished_updates = True
+        self._etcd_error = ""
 
-    def _group_changed(self, fields: Mapping[str, Any]) -> None:
-        self._has_news = True
+    def _on_group_changed(self, fields: Mapping[str, Any]) -> None:
+        self._has_unpublished_updates = True
         for gone in fields["gone"]:
             self._peers.pop(gone["identifier"], None)
-            self._reasons[gone["identifier"]] = gone["why"]
-        self._peers |= {each["identifier"]: peer_of(each) for each in fields["changed"]}
-        leader, former = fields["leader"], self._leader
+            self._leave_reasons[gone["identifier"]] = gone["why"]
+        self._peers |= {each["identifier"]: parse_peer(each) for each in fields["changed"]}
+        leader, previous = fields["leader"], self._leader
         self._leader = "" if leader is None else leader["identifier"]
-        if (former and self._leader != former) or not self._why:
+        if (previous and self._leader != previous) or not self._leader_change_reason:
             # The program may see both steps as one: a leader ends, and another one begins. The first has the reason.
-            self._why = fields["why"]
+            self._leader_change_reason = fields["why"]
         # `leads` follows. Until then, `is_leader` would contradict the event.
         self._awaits_term = self._leader == self.identifier and leader["token"] != self._terms.token
 
-    def _publish(self) -> None:
-        """Replace the view by the present state if that differs, and send the differences to all listeners."""
-        before, leader, why = self.view, self._leader, self._why
-        if leader == self.identifier and self._terms.stop_why and self.lead is None:
-            leader, why = "", why or self._terms.stop_why
-        elif boot_clock() >= self._until or (leader == self.identifier and self.lead is None):
+    def _publish_view(self) -> None:
+        """Replace the view by the current state if that differs, and send the differences to all listeners."""
+        before, leader, why = self.view, self._leader, self._leader_change_reason
+        if leader == self.identifier and self._terms.stop_reason and self.current_term is None:
+            leader, why = "", why or self._terms.stop_reason
+        elif read_boot_clock() >= self._view_valid_until or (leader == self.identifier and self.current_term is None):
             leader, why = "", why or "this host has lost its connection to etcd"
-        if not self._has_news and leader == ("" if before.leader is None else before.leader.identifier):
-            # In large groups, a look at all members for each sign of life would take too long.
+        if not self._has_unpublished_updates and leader == ("" if before.leader is None else before.leader.identifier):
+            # In large groups, comparing all members at each heartbeat would take too long.
             return
-        self.view = view_of(self._peers, leader or None)
-        for event in differences(before, self.view, self._reasons, why):
-            self.leader_changes += isinstance(event, LeaderChanged) and before is not NOTHING
+        self.view = build_view(self._peers, leader or None)
+        for event in diff_views(before, self.view, self._leave_reasons, why):
+            self.leader_changes += isinstance(event, LeaderChanged) and before is not EMPTY_VIEW
             for listener in tuple(self._listeners.values()):
                 listener(event)
-        self._reasons, self._why, self._has_news = {}, "", False
+        self._leave_reasons, self._leader_change_reason, self._has_unpublished_updates = {}, "", False
         self._wake_all()
 
-    def _set_broken(self, reason: str) -> None:
-        """Note the end of the connection. Usually there is another one in a moment, and nothing else changes."""
-        log().info("%s: %s", self._wish["group"], reason)
-        self._broken = reason
+    def _record_connection_loss(self, reason: str) -> None:
+        """Record that the connection broke. Usually a new one follows in a moment, and nothing else changes."""
+        get_logger().info("%s: %s", self._join_request["group"], reason)
+        self._daemon_error = reason
 
-    def _set_trouble(self, reason: str) -> None:
-        if reason != self._broken:
-            log().warning("%s: %s", self._wish["group"], reason)
-        self._broken = reason
+    def _record_daemon_error(self, reason: str) -> None:
+        if reason != self._daemon_error:
+            get_logger().warning("%s: %s", self._join_request["group"], reason)
+        self._daemon_error = reason
 
-    def _end(self) -> None:
-        with self._changed:
+    def _end_membership(self) -> None:
+        with self._change_condition:
             if self._is_over:
                 return
             self._is_over = True
-            self._terms.set(None, 0.0)
-            self.view = NOTHING
-            for each in self.outbox.pending:
+            self._terms.update_term(None, 0.0)
+            self.view = EMPTY_VIEW
+            for each in self.outbox.pending_requests:
                 each.fail("left", "this process has left the group")
             for listener in tuple(self._listeners.values()):
                 listener(None)
             self._wake_all()
 
-    def after_fork(self) -> None:
-        """Give up everything in a forked child: it is the parent's."""
+    def reset_after_fork(self) -> None:
+        """Drop the connection and the view in a forked child, because they belong to the parent."""
         self.lock = threading.RLock()
-        self._changed = threading.Condition(self.lock)
-        self.view = NOTHING
-        if self._door is not None:
-            self._door.close()
-        if self._bell >= 0:
-            os.close(self._bell)
-            self._bell = -1
+        self._change_condition = threading.Condition(self.lock)
+        self.view = EMPTY_VIEW
+        if self._connection is not None:
+            self._connection.close()
+        if self._wakeup_fd >= 0:
+            os.close(self._wakeup_fd)
+            self._wakeup_fd = -1
 
 
-_memberships: weakref.WeakSet[Membership] = weakref.WeakSet()
+_memberships: weakref.WeakSet[GroupMembership] = weakref.WeakSet()
 
 
-def _after_fork() -> None:
+def _reset_all_after_fork() -> None:
     for membership in _memberships:
-        membership.after_fork()
+        membership.reset_after_fork()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+os.register_at_fork(after_in_child=_reset_all_after_fork)

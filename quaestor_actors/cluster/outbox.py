@@ -7,120 +7,123 @@ from collections.abc import Collection, Mapping
 from itertools import count
 from typing import Any
 
-from quaestor_actors.cluster.door import Door, Message, line_of
-from quaestor_actors.cluster.request import ABILITIES, Request
-from quaestor_actors.cluster.terms import Lead, boot_clock
+from quaestor_actors.cluster.control_socket import DaemonConnection, Message, encode_line
+from quaestor_actors.cluster.request import ABILITIES, DaemonRequest
+from quaestor_actors.cluster.terms import TermState, read_boot_clock
 
-MOST_UNSENT_BYTES = 64_000_000
+MAX_UNSENT_BYTES = 64_000_000
 
 
-class Outbox:
+class MemberOutbox:
     """The messages and questions of one member. The caller holds the membership's lock, if nothing else is said."""
 
     def __init__(self) -> None:
         """Begin without a connection."""
-        self._waiting: deque[bytes | Request] = deque()
+        self._send_queue: deque[bytes | DaemonRequest] = deque()
         self._posted_bytes = self._sent_bytes = 0
-        self._requests: dict[int, Request] = {}
-        self._numbers = count(1)
-        self._lacks: dict[str, str] = {}
-        """Why the daemon cannot do something."""
+        self._requests: dict[int, DaemonRequest] = {}
+        self._request_numbers = count(1)
+        self._missing_abilities: dict[str, str] = {}
+        """The error message for each ability that the connected daemon does not have."""
 
     def __bool__(self) -> bool:
         """Return whether there is anything to send."""
-        return bool(self._waiting)
+        return bool(self._send_queue)
 
     @property
-    def pending(self) -> tuple[Request, ...]:
+    def pending_requests(self) -> tuple[DaemonRequest, ...]:
         """All questions that were not forgotten."""
         return tuple(self._requests.values())
 
     @property
     def is_behind(self) -> bool:
         """Whether the daemon takes messages more slowly than the program posts them, so that it must post no more."""
-        return self._posted_bytes - self._sent_bytes > MOST_UNSENT_BYTES
+        return self._posted_bytes - self._sent_bytes > MAX_UNSENT_BYTES
 
     @property
-    def has_outdated(self) -> bool:
+    def has_outdated_answer(self) -> bool:
         """Whether the daemon has yet to replace an answer from a previous connection."""
-        return any(each.is_outdated and not self.lack_of(each.ability) for each in self.pending)
+        return any(
+            each.is_outdated and not self.explain_missing_ability(each.required_ability)
+            for each in self.pending_requests
+        )
 
-    def lack_of(self, ability: str) -> str:
-        """Return why the daemon cannot do something that is newer than it; empty: it can."""
-        return self._lacks.get(ability, "")
+    def explain_missing_ability(self, ability: str) -> str:
+        """Return an error message if the daemon is too old to have an ability; empty: it has it."""
+        return self._missing_abilities.get(ability, "")
 
     def post(self, message: Message) -> None:
         """Add a message that needs no answer."""
-        line = line_of(message)
+        line = encode_line(message)
         self._posted_bytes += len(line)
-        self._waiting.append(line)
+        self._send_queue.append(line)
 
-    def ask(self, request: Request, lead: Lead | None) -> None:
-        """Add a question, which is the work of a term, or of none."""
-        request.number, request.lead = next(self._numbers), lead
+    def add_request(self, request: DaemonRequest, lead: TermState | None) -> None:
+        """Queue a question, with the term whose work asks it, if any."""
+        request.number, request.lead = next(self._request_numbers), lead
         self._requests[request.number] = request
-        self._waiting.append(request)
-        self._fail_if_lacking(request)
+        self._send_queue.append(request)
+        self._fail_if_unsupported(request)
 
-    def forget(self, request: Request) -> None:
-        """Wait no more for the answer. This needs no lock, as a finalizer may call it."""
+    def forget(self, request: DaemonRequest) -> None:
+        """Stop waiting for the answer to a request. This needs no lock, as a finalizer may call it."""
         if self._requests.pop(request.number, None) is None:
             return
         if request.name == "follow" or (request.name == "set" and request.answer is None):
-            # The daemon is to send no more, or to repeat a write no more, which might then undo a later one. It gets
-            # this before the next question, or with the next sign of life.
-            self._waiting.append(request)
+            # Tell the daemon to stop sending, or to stop retrying a write, which might undo a later one. It gets this
+            # before the next question, or with the next heartbeat.
+            self._send_queue.append(request)
 
     def receive(self, name: str, fields: Mapping[str, Any]) -> None:
-        """Take an answer."""
-        if (asked := self._requests.get(fields["id"])) is not None:
-            asked.receive(name, fields)
+        """Pass an answer to the request that it belongs to."""
+        if (request := self._requests.get(fields["id"])) is not None:
+            request.receive(name, fields)
 
-    def connected(self, pid: int, knows: Collection[str]) -> None:
-        """Take note of the daemon's process, and of what it can do: other questions would end the connection."""
+    def on_connected(self, pid: int, abilities: Collection[str]) -> None:
+        """Record the daemon's pid and abilities. Questions that need other abilities would end the connection."""
         remedy = f"end it with `kill {pid}`; the next one starts at once, and no leader changes"
-        self._lacks = {
+        self._missing_abilities = {
             ability: f"the peers daemon runs since before the upgrade, and knows no {ability}: {remedy}"
-            for ability in ABILITIES.difference(knows)
+            for ability in ABILITIES.difference(abilities)
         }
-        for each in self.pending:
-            self._fail_if_lacking(each)
+        for each in self.pending_requests:
+            self._fail_if_unsupported(each)
 
-    def _fail_if_lacking(self, request: Request) -> None:
+    def _fail_if_unsupported(self, request: DaemonRequest) -> None:
         # A state that this process has followed stays as it is, and is followed again when a daemon can do it.
         is_followed = request.name == "follow" and request.is_sent
-        if not is_followed and (lack := self.lack_of(request.ability)):
-            request.fail("input", lack)
+        if not is_followed and (missing_ability := self.explain_missing_ability(request.required_ability)):
+            request.fail("input", missing_ability)
 
-    def disconnected(self) -> None:
-        """Ask all questions again that have the same effect when they come twice. The others fail."""
-        self._lacks = {}
-        for each in self.pending:
+    def on_disconnected(self) -> None:
+        """Queue all idempotent questions again after the connection has ended. The others fail."""
+        self._missing_abilities = {}
+        for each in self.pending_requests:
             if each.is_queued or each.answer is not None:
                 continue
             if each.is_repeatable:
                 each.is_queued = True
-                self._waiting.append(each)
+                self._send_queue.append(each)
             else:
                 each.fail("etcd", "the peers daemon has ended; the request may have taken effect or not")
 
-    def send(self, door: Door, until: float) -> None:
-        """Send what there is, but no longer than until a time. This needs no lock.
+    def send_queued(self, connection: DaemonConnection, until: float) -> None:
+        """Send the queued messages, but stop at a deadline. This needs no lock.
 
         Raises:
             OSError: the daemon hangs, or the connection broke.
         """
-        while self._waiting and boot_clock() < until:
-            each = self._waiting.popleft()
+        while self._send_queue and read_boot_clock() < until:
+            each = self._send_queue.popleft()
             if isinstance(each, bytes):
                 self._sent_bytes += len(each)
-                door.send_line(each)
+                connection.send_line(each)
             elif each.answer is not None:
                 """It has failed meanwhile."""
-            elif self.lack_of(each.ability):
+            elif self.explain_missing_ability(each.required_ability):
                 each.is_queued = False
             elif each.number in self._requests:
                 each.is_queued, each.is_sent = False, True
-                door.send(each.message())
+                connection.send(each.build_message())
             elif each.is_sent:
-                door.send({"forget": {"id": each.number}})
+                connection.send({"forget": {"id": each.number}})

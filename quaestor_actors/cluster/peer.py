@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Any
 
 
-class _Value:
-    """Values of one class are equal if all their fields are."""
+class _ValueObject:
+    """A base class whose instances are equal if their class and all their fields are."""
 
     __slots__ = ()
     __match_args__: tuple[str, ...] = ()
@@ -28,7 +28,7 @@ class _Value:
         return f"{type(self).__name__}({fields})"
 
 
-class Peer(_Value):
+class Peer(_ValueObject):
     """A member of a group."""
 
     __slots__ = ("host", "identifier", "is_leader", "machine", "metadata", "pid", "port", "since", "standby")
@@ -85,7 +85,7 @@ class Sender(Peer):
         Args:
             peer: the member.
             message_id: the same text each time that this message arrives, at this member or at the next leader.
-            is_repeat: whether it may have arrived before, at a former leader.
+            is_repeat: whether it may have arrived before, at a previous leader.
         """
         super().__init__(
             peer.host,
@@ -102,7 +102,7 @@ class Sender(Peer):
         self.is_repeat = is_repeat
 
 
-class Change(_Value):
+class Change(_ValueObject):
     """A change of a shared state."""
 
     __slots__ = __match_args__ = ("key", "value", "is_deleted", "revision")
@@ -115,7 +115,7 @@ class Change(_Value):
         self.revision = revision
 
 
-class Joined(_Value):
+class Joined(_ValueObject):
     """A member has joined, or was there when the events began."""
 
     __slots__ = __match_args__ = ("peer",)
@@ -125,7 +125,7 @@ class Joined(_Value):
         self.peer = peer
 
 
-class Left(_Value):
+class Left(_ValueObject):
     """A member is gone."""
 
     __slots__ = __match_args__ = ("peer", "why")
@@ -136,7 +136,7 @@ class Left(_Value):
         self.why = why
 
 
-class Changed(_Value):
+class Changed(_ValueObject):
     """A member has changed its metadata, or whether it may lead."""
 
     __slots__ = __match_args__ = ("peer",)
@@ -146,7 +146,7 @@ class Changed(_Value):
         self.peer = peer
 
 
-class LeaderChanged(_Value):
+class LeaderChanged(_ValueObject):
     """Another member leads, or none."""
 
     __slots__ = __match_args__ = ("old", "new", "why")

@@ -1,4 +1,4 @@
-"""The class of the package QCluster, over this SDK: its programs and JSON files run with one changed import."""
+"""A drop-in for the package QCluster: its programs and JSON files run with one changed import."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from typing import Any
 
-from quaestor_actors.cluster.door import folder_of
+from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import JoinError
-from quaestor_actors.cluster.log import log
-from quaestor_actors.cluster.member import Member
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.join_request import ETCD_VARIABLE, Etcd, build_join_request
+from quaestor_actors.cluster.log import get_logger
+from quaestor_actors.cluster.member import BaseCluster
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Peer
-from quaestor_actors.cluster.qcluster_peers import read_others, read_own
-from quaestor_actors.cluster.wish import ETCD_VARIABLE, Etcd, wish_of
+from quaestor_actors.cluster.qcluster_peers import read_other_peers, read_own_peer
 
 JOIN_TIMEOUT_S = 10.0
 LEADER_TIMEOUT_S = 2.0
-_OWN_ETCD = "the peers daemon's own"
+_OWN_ETCD_NAME = "the peers daemon's own"
 """The etcd of members on one machine, as the daemon names it."""
 
 
-class QCluster(Member):
+class QCluster(BaseCluster):
     """A member of a group whose configuration names all members.
 
     The peers do not connect to each other. The first identifier in the alphabet names the group, so all files need the
@@ -59,18 +59,18 @@ class QCluster(Member):
             IdentifierTakenError: another process has this identifier.
             JoinError: the configuration is wrong, or this process cannot join.
         """
-        own = read_own(identifier, listen_host, listen_port)
+        own = read_own_peer(identifier, listen_host, listen_port)
         self.listen_host, self.listen_port = own.host, own.port
-        self._peers = read_others(own, peers)
+        self._peers = read_other_peers(own, peers)
         has_etcd = bool(etcd or os.environ.get(ETCD_VARIABLE))
         hosts = None
         if cookieFile and not has_etcd:
             _check_own_host(own.host)
-            hosts = [join(each.host, each.port) for each in (own, *self._peers.values())]
+            hosts = [join_address(each.host, each.port) for each in (own, *self._peers.values())]
         if not (hosts or has_etcd or os.environ.get("QUAESTOR_MEMBER")):
-            _check_hosts(self._peers.values())
+            _check_peers_are_local(self._peers.values())
         name = group or f"qcluster {min((own.identifier, *self._peers))}"
-        wish = wish_of(
+        join_request = build_join_request(
             name,
             own.identifier,
             metadata=metadata,
@@ -81,23 +81,23 @@ class QCluster(Member):
             serves=None,
             etcd=etcd,
             hosts=hosts,
-            this_host=join(own.host, own.port) if hosts else None,
+            this_host=join_address(own.host, own.port) if hosts else None,
             cookie_file=cookieFile,
             lease_s=5.0,
         )
-        super().__init__(name, Membership(wish, folder=folder_of(os.environ)))
+        super().__init__(name, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
         if not self._membership.wait_until(lambda: self._membership.has_joined, JOIN_TIMEOUT_S):
-            log().warning("no group yet, and no leader: %s", self.trouble or "etcd does not answer")
+            get_logger().warning("no group yet, and no leader: %s", self.trouble or "etcd does not answer")
             return
         try:
-            if self._membership.etcd == _OWN_ETCD:
+            if self._membership.etcd == _OWN_ETCD_NAME:
                 # This process belongs to a cluster that has no etcd.
-                _check_hosts(self._peers.values())
+                _check_peers_are_local(self._peers.values())
             self._check_ports()
         except JoinError:
             self._membership.leave(0.0, threading.get_ident())
             raise
-        self._membership.wait_until(lambda: self._membership.leader() is not None, LEADER_TIMEOUT_S)
+        self._membership.wait_until(lambda: self._membership.get_leader() is not None, LEADER_TIMEOUT_S)
 
     def get_leader_info(self) -> Peer | None:
         """Return the leader, which may be this peer; None: no member leads."""
@@ -121,13 +121,13 @@ class QCluster(Member):
                 )
 
 
-def join(host: str, port: int) -> str:
-    """Return an address as one text."""
+def join_address(host: str, port: int) -> str:
+    """Return a host and a port as `HOST:PORT`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _check_own_host(host: str) -> None:
-    """Refuse an address that stands for all of this machine: each file has to name the same hosts."""
+    """Refuse a wildcard address, because the files of all peers must name the same hosts."""
     if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens there
         raise JoinError(
             f"listen_host is {host}, which names no machine: with cookieFile, write the address that the other files "
@@ -135,10 +135,10 @@ def _check_own_host(host: str) -> None:
         )
 
 
-def _check_hosts(peers: Iterable[Peer]) -> None:
+def _check_peers_are_local(peers: Iterable[Peer]) -> None:
     """Refuse peers on other machines: each machine would have a leader of its own."""
     for peer in peers:
-        if not _is_here(peer.host):
+        if not _is_this_machine(peer.host):
             raise JoinError(
                 f"the peer {peer.identifier} is on another machine ({peer.host}), and each machine would have a leader "
                 "of its own: add cookieFile, the same secret file on all machines, or name an etcd that all reach, "
@@ -146,7 +146,7 @@ def _check_hosts(peers: Iterable[Peer]) -> None:
             )
 
 
-def _is_here(host: str) -> bool:
+def _is_this_machine(host: str) -> bool:
     """Return whether a host is this machine: only then can a socket have one of its addresses."""
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)

@@ -9,30 +9,32 @@ from quaestor_actors.cluster.errors import JoinError
 from quaestor_actors.cluster.peer import Peer
 
 _HIGHEST_PORT = 65535
-_EXAMPLE = '{"host": "localhost", "port": 7002, "identifier": "server_b"}'
+_EXAMPLE_PEER = '{"host": "localhost", "port": 7002, "identifier": "server_b"}'
 
 
-def read_own(identifier: object, host: object, port: object) -> Peer:
+def read_own_peer(identifier: object, host: object, port: object) -> Peer:
     """Return the peer that the configuration is for.
 
     Raises:
         JoinError: a value is missing or wrong.
     """
-    return Peer(_text("listen_host", host), _port("listen_port", port), _text("identifier", identifier), {})
+    return Peer(
+        _parse_text("listen_host", host), _parse_port("listen_port", port), _parse_text("identifier", identifier), {}
+    )
 
 
-def read_others(own: Peer, peers: object) -> dict[str, Peer]:
+def read_other_peers(own: Peer, peers: object) -> dict[str, Peer]:
     """Return the other peers by identifier.
 
     Raises:
         JoinError: a value is missing or wrong, or a peer is there twice.
     """
     if not isinstance(peers, list | tuple):
-        raise JoinError(f"peers is {peers!r}; write a list of objects such as {_EXAMPLE}")
+        raise JoinError(f"peers is {peers!r}; write a list of objects such as {_EXAMPLE_PEER}")
     found: dict[str, Peer] = {}
     for number, document in enumerate(peers):
         place = f"peers[{number}]"
-        peer = _peer(place, document)
+        peer = _parse_peer(place, document)
         if peer.identifier == own.identifier:
             raise JoinError(f"{place} is {own.identifier}, this peer itself: list only the others")
         if peer.identifier in found:
@@ -46,33 +48,33 @@ def read_others(own: Peer, peers: object) -> dict[str, Peer]:
     return found
 
 
-def _peer(place: str, document: Any) -> Peer:
+def _parse_peer(place: str, document: Any) -> Peer:
     if not isinstance(document, Mapping):
-        raise JoinError(f"{place} is {document!r}; write an object such as {_EXAMPLE}")
+        raise JoinError(f"{place} is {document!r}; write an object such as {_EXAMPLE_PEER}")
     metadata = document.get("metadata") or {}
     if not isinstance(metadata, Mapping):
         raise JoinError(f'{place}.metadata is {metadata!r}; write an object such as {{"server_port": 8002}}')
     return Peer(
-        _text(f"{place}.host", document.get("host")),
-        _port(f"{place}.port", document.get("port")),
-        _text(f"{place}.identifier", document.get("identifier")),
+        _parse_text(f"{place}.host", document.get("host")),
+        _parse_port(f"{place}.port", document.get("port")),
+        _parse_text(f"{place}.identifier", document.get("identifier")),
         metadata,
     )
 
 
-def _text(name: str, value: object) -> str:
+def _parse_text(name: str, value: object) -> str:
     if not isinstance(value, str) or not value:
-        raise JoinError(f"{name} is {_shown(value)}; write a text, as in {_EXAMPLE}")
+        raise JoinError(f"{name} is {_describe_value(value)}; write a text, as in {_EXAMPLE_PEER}")
     return value
 
 
-def _port(name: str, value: object) -> int:
+def _parse_port(name: str, value: object) -> int:
     # QCluster takes the digits of a text, too.
     number = int(value) if isinstance(value, str) and value.isdecimal() else value
     if not isinstance(number, int) or isinstance(number, bool) or not 0 < number <= _HIGHEST_PORT:
-        raise JoinError(f"{name} is {_shown(value)}; write a number from 1 to {_HIGHEST_PORT}")
+        raise JoinError(f"{name} is {_describe_value(value)}; write a number from 1 to {_HIGHEST_PORT}")
     return number
 
 
-def _shown(value: object) -> str:
+def _describe_value(value: object) -> str:
     return "missing" if value is None or value == "" else repr(value)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from quaestor_actors.cluster.door import Message
+from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.cluster.errors import (
     ChangesLostError,
     ClusterError,
@@ -16,13 +16,13 @@ from quaestor_actors.cluster.errors import (
     StoreUnavailableError,
     ValueChangedError,
 )
-from quaestor_actors.cluster.terms import Lead
+from quaestor_actors.cluster.terms import TermState
 
 REQUEST_TIMEOUT_S = 10.0
 HAND_OVER_TIMEOUT_S = 15.0
 
 
-class Request:
+class DaemonRequest:
     """A question to the daemon."""
 
     __slots__ = ("_wake", "answer", "fields", "is_queued", "is_sent", "lead", "name", "number", "timeout_s", "worker")
@@ -35,22 +35,22 @@ class Request:
         wake: Callable[[], object],
         timeout_s: float | None = None,
     ) -> None:
-        """Take the message, the thread or task that waits for the answer, a function that wakes it, and its time."""
+        """Take the message, the thread or task that awaits the answer, a function that wakes it, and a timeout."""
         self._wake = wake
         self.name = name
         self.fields = fields
         self.worker = worker
         self.timeout_s = timeout_s or (HAND_OVER_TIMEOUT_S if name == "hand_over" else REQUEST_TIMEOUT_S)
         self.number = 0
-        """The membership gives it, and the term whose work this is."""
-        self.lead: Lead | None = None
+        """The id of the request. The membership sets it, and also the term whose work has asked."""
+        self.lead: TermState | None = None
         self.is_queued = True
-        """Whether it is about to be sent, for the first time or again."""
+        """Whether the request is about to be sent, for the first time or again."""
         self.is_sent = False
         self.answer: Message | None = None
 
-    def message(self) -> Message:
-        """Return what the daemon gets."""
+    def build_message(self) -> Message:
+        """Return the message that is sent to the daemon."""
         return {self.name: {**self.fields, "id": self.number}}
 
     def receive(self, name: str, fields: Mapping[str, Any]) -> None:
@@ -58,14 +58,14 @@ class Request:
         self.finish({name: fields})
 
     @property
-    def ability(self) -> str:
-        """What the daemon needs for it; empty: every daemon has it."""
-        return _ABILITIES.get(self.name, "")
+    def required_ability(self) -> str:
+        """The ability that the daemon needs for this request; empty: every daemon can handle it."""
+        return _ABILITY_BY_REQUEST.get(self.name, "")
 
     @property
     def is_repeatable(self) -> bool:
-        """Whether it has the same effect if the daemon gets it twice."""
-        return self.name not in _ONCE
+        """Whether the request has the same effect if the daemon gets it twice."""
+        return self.name not in _NON_IDEMPOTENT_REQUESTS
 
     @property
     def is_outdated(self) -> bool:
@@ -73,16 +73,16 @@ class Request:
         return False
 
     def fail(self, kind: str, reason: str) -> None:
-        """Take it that there will be no answer, unless there is one."""
+        """Finish the request with a failure, unless it has an answer already."""
         self.finish({"failed": {"kind": kind, "reason": reason}})
 
     def finish(self, answer: Message) -> None:
-        """Take the only answer, unless there is one. The caller holds the membership's lock."""
+        """Set the answer and wake the waiter, unless there is one already. The caller holds the membership's lock."""
         if self.answer is None:
             self.answer = answer
             self._wake()
 
-    def outcome(self) -> Message:
+    def unwrap_answer(self) -> Message:
         """Return the answer.
 
         Raises:
@@ -97,15 +97,17 @@ class Request:
         if self.answer is None:
             raise error(f"no answer within {self.timeout_s:g} s; the request may have taken effect or not")
         if (failed := self.answer.get("failed")) is not None:
-            kind = _FAILURES.get((self.name, failed["kind"]), _FAILURES.get(("", failed["kind"]), ClusterError))
+            kind = _ERROR_CLASSES.get(
+                (self.name, failed["kind"]), _ERROR_CLASSES.get(("", failed["kind"]), ClusterError)
+            )
             raise kind(failed["reason"])
         return self.answer
 
 
-_ABILITIES = {"ask": "messages", "follow": "states", "get": "states", "set": "states"}
-ABILITIES = frozenset(_ABILITIES.values())
-_ONCE = frozenset({"hand_over", "set"})
-_FAILURES: dict[tuple[str, str], type[ClusterError]] = {
+_ABILITY_BY_REQUEST = {"ask": "messages", "follow": "states", "get": "states", "set": "states"}
+ABILITIES = frozenset(_ABILITY_BY_REQUEST.values())
+_NON_IDEMPOTENT_REQUESTS = frozenset({"hand_over", "set"})
+_ERROR_CLASSES: dict[tuple[str, str], type[ClusterError]] = {
     ("write", "not_leader"): NotLeaderError,
     ("hand_over", "not_leader"): HandOverError,
     ("hand_over", "input"): HandOverError,

@@ -9,25 +9,31 @@ from typing import Any, TypeVar, cast
 
 from quaestor_actors.cluster.draft import Draft
 from quaestor_actors.cluster.errors import NotLeaderError, StoreUnavailableError, ValueChangedError
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
-from quaestor_actors.cluster.state_copy import Copy, Log, copy_of
-from quaestor_actors.cluster.state_values import check_change, checked_key, checked_name, texts_of, value_in
+from quaestor_actors.cluster.state_copy import ChangeFeed, StateCopy, ensure_copy
+from quaestor_actors.cluster.state_values import (
+    check_change,
+    decode_value,
+    encode_values,
+    validate_name,
+    validate_state_key,
+)
 
 Result = TypeVar("Result")
 
 
-class KnownState(Mapping[str, Any]):
+class BaseState(Mapping[str, Any]):
     """The part of `State` that never waits. Each read gives a new object, so a program may change it."""
 
-    def __init__(self, membership: Membership, copy: Copy, token: int | None = None) -> None:
+    def __init__(self, membership: GroupMembership, copy: StateCopy, token: int | None = None) -> None:
         """Take the copy of this process.
 
         Args:
-            membership: that of this process.
+            membership: the membership of this process.
             copy: the state in memory.
-            token: the term in which alone this object writes; None: it always does.
+            token: the only term in which this object may write; None: it may always write.
         """
         self._membership = membership
         self._copy = copy
@@ -40,7 +46,7 @@ class KnownState(Mapping[str, Any]):
 
     @property
     def revision(self) -> int:
-        """Up to this number, this process knows all changes. It rises with each.
+        """The revision up to which this process knows all changes. It rises with each change.
 
         Read it before the values: then `changes(since=...)` misses nothing that they do not have.
         """
@@ -48,28 +54,33 @@ class KnownState(Mapping[str, Any]):
 
     @property
     def trouble(self) -> str:
-        """Why this copy may be out of date, such as an etcd without a majority; empty: it is not."""
-        known = self._membership
-        why_over = known.why_over or self._copy.why_over
-        return why_over or known.outbox.lack_of("states") or known.trouble or self._copy.trouble
+        """The reason why this copy may be stale, such as an etcd without a majority; empty: it is current."""
+        membership = self._membership
+        why_over = membership.end_reason or self._copy.end_reason
+        return (
+            why_over
+            or membership.outbox.explain_missing_ability("states")
+            or membership.last_error
+            or self._copy.stale_reason
+        )
 
     def __getitem__(self, key: str) -> Any:
         """Return a value from memory."""
-        if (found := self._present().get(key)) is None:
+        if (found := self._get_copy().get(key)) is None:
             raise KeyError(key)
-        return value_in(found[0], key)
+        return decode_value(found[0], key)
 
     def __iter__(self) -> Iterator[str]:
         """Return all keys."""
-        return iter(self._whole())
+        return iter(self._snapshot_entries())
 
     def __len__(self) -> int:
         """Return the number of keys."""
-        return len(self._present())
+        return len(self._get_copy())
 
     def __contains__(self, key: object) -> bool:
         """Return whether there is a key."""
-        return isinstance(key, str) and self._present().get(key) is not None
+        return isinstance(key, str) and self._get_copy().get(key) is not None
 
     def items(self) -> ItemsView[str, Any]:
         """Return all keys and values as they were at one moment."""
@@ -81,12 +92,12 @@ class KnownState(Mapping[str, Any]):
 
     def copy(self) -> dict[str, Any]:
         """Return everything as it was at one moment. `dict(state)` asks for each key, and fails if one vanishes."""
-        return {key: value_in(text, key) for key, (text, _) in self._whole().items()}
+        return {key: decode_value(text, key) for key, (text, _) in self._snapshot_entries().items()}
 
     def __repr__(self) -> str:
         return f"<{self.name}: {len(self._copy)} keys at revision {self.revision}>"
 
-    def _present(self) -> Copy:
+    def _get_copy(self) -> StateCopy:
         """Return the copy, but not in a forked child, where nothing would ever change it.
 
         Raises:
@@ -96,21 +107,23 @@ class KnownState(Mapping[str, Any]):
             self._membership.check_is_member()
         return self._copy
 
-    def _whole(self) -> Mapping[str, tuple[str, int]]:
-        copy = self._present()
+    def _snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
+        copy = self._get_copy()
         with self._membership.lock:
-            return copy.whole()
+            return copy.snapshot_entries()
 
-    def _draft(self, function: Callable[[Draft], Any]) -> Draft:
-        """Return the changes of a function, which gets everything that this process knows."""
-        return Draft.changed_by(function, self._whole())
+    def _build_draft(self, function: Callable[[Draft], Any]) -> Draft:
+        """Run a function on a snapshot of the local copy, and return its changes."""
+        return Draft.from_function(function, self._snapshot_entries())
 
-    def _change(self, texts: Mapping[str, str | None], revisions: Mapping[str, int] | None = None) -> dict[str, Any]:
+    def _build_change_request(
+        self, texts: Mapping[str, str | None], revisions: Mapping[str, int] | None = None
+    ) -> dict[str, Any]:
         """Return the request for a change.
 
         Args:
             texts: the new values as JSON; None: delete the key.
-            revisions: those of the keys on which the change depends.
+            revisions: the revisions of the keys on which the change depends.
         """
         if self._token is not None and self._membership.is_over:
             raise NotLeaderError(f"the term {self._token} is over: this process has left the group, or was forked")
@@ -124,20 +137,20 @@ class KnownState(Mapping[str, Any]):
             "unsafe": True,
         }
 
-    def _has(self, texts: Mapping[str, str | None], revision: int) -> bool:
-        """Return whether this process knows its own change, or never will."""
-        if self._membership.is_over or self._copy.why_over:
+    def _has_seen_change(self, texts: Mapping[str, str | None], revision: int) -> bool:
+        """Return whether the local copy has a change that this process has written, or never will have it."""
+        if self._membership.is_over or self._copy.end_reason:
             return True
         # Deleting missing keys changes nothing.
         are_gone = all(text is None and self._copy.get(key) is None for key, text in texts.items())
         return self._copy.revision >= revision or are_gone
 
-    def _has_news(self, draft: Draft) -> bool:
-        """Return whether this process knows another change of a key that a function has used."""
-        return any(self._copy.revision_of(key) != revision for key, revision in draft.revisions.items())
+    def _has_newer_revision(self, draft: Draft) -> bool:
+        """Return whether the local copy has a newer revision of a key that a function has used."""
+        return any(self._copy.get_revision(key) != revision for key, revision in draft.revisions.items())
 
 
-class State(KnownState):
+class State(BaseState):
     """The state for a program without asyncio."""
 
     def read(self, key: str, default: Any = None) -> Any:
@@ -146,15 +159,15 @@ class State(KnownState):
         Raises:
             StoreUnavailableError: etcd does not answer, or has no majority.
         """
-        found = self._membership.ask("get", {"state": self.name, "key": checked_key(key)})["value"]
-        return value_in(found["value"], key) if "value" in found else default
+        found = self._membership.ask("get", {"state": self.name, "key": validate_state_key(key)})["value"]
+        return decode_value(found["value"], key) if "value" in found else default
 
     def __setitem__(self, key: str, value: Any) -> None:
-        """Write a value: `write`."""
+        """Write a value, as `write` does."""
         self.write(key, value)
 
     def __delitem__(self, key: str) -> None:
-        """Delete a key: `delete`."""
+        """Delete a key, as `delete` does."""
         if key not in self:
             raise KeyError(key)
         self.delete(key)
@@ -171,18 +184,18 @@ class State(KnownState):
 
     def update(self, values: Mapping[str, Any]) -> None:
         """Write up to 100 values together: no member ever sees only some of them. The errors are those of `write`."""
-        self._set(self._change(texts_of(values)))
+        self._write_and_wait(self._build_change_request(encode_values(values)))
 
     def delete(self, key: str) -> None:
         """Delete a key if it exists, like `write`."""
-        self._set(self._change({key: None}))
+        self._write_and_wait(self._build_change_request({key: None}))
 
     def change(self, key: str, function: Callable[[Any], Any], *, default: Any = None) -> Any:
         """Replace a value by the one that a function returns for it, and return that. No change of others is lost.
 
         Args:
             key: the key.
-            function: gets the present value. It is called again if another member was faster.
+            function: gets the current value. It is called again if another member was faster.
             default: the value of a missing key.
 
         Raises:
@@ -200,12 +213,12 @@ class State(KnownState):
                 If another member was faster with one of them, it is called again, with the new values.
         """
         while True:
-            draft = self._draft(function)
+            draft = self._build_draft(function)
             try:
                 if draft.revisions:
-                    self._set(self._change(draft.texts, draft.revisions))
+                    self._write_and_wait(self._build_change_request(draft.texts, draft.revisions))
             except ValueChangedError:
-                if not self._membership.wait_until(partial(self._has_news, draft), REQUEST_TIMEOUT_S):
+                if not self._membership.wait_until(partial(self._has_newer_revision, draft), REQUEST_TIMEOUT_S):
                     raise StoreUnavailableError(f"{self.name} is out of date, and etcd does not answer") from None
             else:
                 if draft.error is not None:
@@ -216,42 +229,42 @@ class State(KnownState):
         """Return each change after a revision, in order, until this process leaves the group.
 
         Args:
-            since: the revision; None: the present one of this copy.
+            since: the revision; None: the current one of this copy.
 
         Raises:
-            ChangesLostError: so old changes are not kept any more.
+            ChangesLostError: changes that old are not kept any more.
         """
-        return self._changes(Log(self.name, self.revision if since is None else since))
+        return self._iter_changes(ChangeFeed(self.name, self.revision if since is None else since))
 
-    def _changes(self, log: Log | None) -> Iterator[Change]:
+    def _iter_changes(self, log: ChangeFeed | None) -> Iterator[Change]:
         while log is not None:
-            self._membership.begin(log)
+            self._membership.submit_request(log)
             try:
                 while not log.has_ended():
-                    self._membership.wait_until(log.has_news, None)
-                    yield from log.changes()
+                    self._membership.wait_until(log.has_updates, None)
+                    yield from log.pop_changes()
             finally:
                 self._membership.outbox.forget(log)
-            log = None if self._membership.is_over else log.next()
+            log = None if self._membership.is_over else log.create_next_feed()
 
-    def _set(self, fields: dict[str, Any]) -> None:
+    def _write_and_wait(self, fields: dict[str, Any]) -> None:
         revision = self._membership.ask("set", fields)["written"]["revision"]
-        self._membership.wait_until(partial(self._has, fields["values"], revision), REQUEST_TIMEOUT_S)
+        self._membership.wait_until(partial(self._has_seen_change, fields["values"], revision), REQUEST_TIMEOUT_S)
 
 
-def state_of(membership: Membership, name: str, *, unsafe: bool, token: int | None = None) -> State:
-    """Return a state when this process has all of it."""
-    copy = copy_of(membership, checked_name(name), unsafe=unsafe)
-    while not copy.has_come(parts := copy.parts) and membership.wait_until(
-        partial(copy.has_come, parts), REQUEST_TIMEOUT_S
+def open_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
+    """Return a shared state, once this process has received all of it."""
+    copy = ensure_copy(membership, validate_name(name), unsafe=unsafe)
+    while not copy.has_progressed(parts := copy.received_parts) and membership.wait_until(
+        partial(copy.has_progressed, parts), REQUEST_TIMEOUT_S
     ):
         pass
     check_copy(membership, copy)
     return State(membership, copy, token)
 
 
-def check_copy(membership: Membership, copy: Copy) -> None:
-    """Complain if a state could not be read.
+def check_copy(membership: GroupMembership, copy: StateCopy) -> None:
+    """Raise an error if a state could not be read.
 
     Raises:
         ClusterError: etcd must not be used for it, or refuses.
@@ -259,9 +272,9 @@ def check_copy(membership: Membership, copy: Copy) -> None:
     """
     if copy.answer is not None:
         membership.outbox.forget(copy)
-        copy.outcome()
+        copy.unwrap_answer()
     if not copy.revision:
-        raise StoreUnavailableError(f"{copy.state} cannot be read: {membership.trouble or 'etcd does not answer'}")
+        raise StoreUnavailableError(f"{copy.state} cannot be read: {membership.last_error or 'etcd does not answer'}")
 
 
 def replace_value(key: str, function: Callable[[Any], Any], default: Any, draft: Draft) -> Any:

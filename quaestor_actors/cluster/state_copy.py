@@ -9,96 +9,96 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
-from quaestor_actors.cluster.request import Request
-from quaestor_actors.cluster.state_values import value_in
+from quaestor_actors.cluster.request import DaemonRequest
+from quaestor_actors.cluster.state_values import decode_value
 
-MOST_WAITING_BYTES = 20_000_000
-"""A program that is slow with its changes has about so many in memory. etcd keeps the others."""
-CHANGE_BYTES = 500
-"""What a change takes besides its value."""
+MAX_BUFFERED_BYTES = 20_000_000
+"""The approximate limit for the changes in memory that a slow program has not read. etcd keeps the rest."""
+CHANGE_OVERHEAD_BYTES = 500
+"""The bytes that a change takes besides its value."""
 
 
-def _nobody() -> None:
+def _wake_nobody() -> None:
     """Wake no thread or task: they wait for the state, and not for one answer."""
 
 
-class Feed(Request):
+class StateFeed(DaemonRequest):
     """A question whose answers are a state, or its changes. It has `answer` only when there will be no more of them."""
 
     def __init__(self, state: str, *, since: int | None, unsafe: bool) -> None:
         """Take the name of the state, and the revision up to which it is known."""
-        super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_nobody)
+        super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_wake_nobody)
         self.state = state
-        self.trouble = ""
-        """Why the daemon may not have sent everything at present."""
+        self.stale_reason = ""
+        """The reason why the daemon may not have sent everything yet."""
 
     def receive(self, name: str, fields: Mapping[str, Any]) -> None:
-        """Take an answer."""
+        """Handle an answer: a part of the state, a report that it is stale, or a failure."""
         if name == "state":
-            self.take(fields)
+            self.apply_part(fields)
         elif name == "stale":
-            self.trouble = fields["reason"] or ""
+            self.stale_reason = fields["reason"] or ""
         else:
             super().receive(name, fields)
 
-    def take(self, fields: Mapping[str, Any]) -> None:
-        """Take a part of the state, or a change."""
+    def apply_part(self, fields: Mapping[str, Any]) -> None:
+        """Apply a part of the state, or of a change."""
         raise NotImplementedError
 
 
-class Copy(Feed):
-    """All keys with the texts of their values. Each change replaces or extends it, on the membership's thread."""
+class StateCopy(StateFeed):
+    """The local copy of a state: all keys with their JSON values. The membership's thread applies changes."""
 
     def __init__(self, state: str, *, unsafe: bool) -> None:
-        """Begin without any knowledge."""
+        """Start with an empty copy."""
         super().__init__(state, since=None, unsafe=unsafe)
         self.revision = 0
-        """That of the last change; 0: the state is not known yet."""
-        self.parts = 0
-        """How many have arrived. A large state takes its time."""
+        """The revision of the last change; 0: the state is not known yet."""
+        self.received_parts = 0
+        """The number of parts that have arrived. A large state takes its time."""
         self._entries: dict[str, tuple[str, int]] = {}
-        self._arriving: list[tuple[str, str | None, int]] = []
-        """Keys, their texts (None: deleted) and revisions."""
-        self._arriving_at = 0
+        self._partial_entries: list[tuple[str, str | None, int]] = []
+        """The entries of the parts that have arrived so far: key, JSON text (None: deleted) and revision."""
+        self._partial_revision = 0
         """The revision of the state or change whose parts arrive."""
         self._is_shared = False
         """Whether a program may be reading `_entries` as a whole, so that a change needs a new one."""
-        self._awaits_whole = False
+        self._awaits_snapshot = False
 
-    def message(self) -> Message:
-        """Ask for the whole state, of which a connection that broke may have brought a part."""
-        self._arriving = []
-        self._awaits_whole = True
-        self.trouble = "the state is being read"
-        return super().message()
+    def build_message(self) -> Message:
+        """Return the request for the whole state, and drop the parts that a broken connection has brought."""
+        self._partial_entries = []
+        self._awaits_snapshot = True
+        self.stale_reason = "the state is being read"
+        return super().build_message()
 
     @property
     def is_outdated(self) -> bool:
         """Whether this is the state as a previous connection has brought it."""
-        return bool(self.revision) and self.answer is None and (self.is_queued or self._awaits_whole)
+        return bool(self.revision) and self.answer is None and (self.is_queued or self._awaits_snapshot)
 
     @property
-    def why_over(self) -> str:
-        """Why no more changes come, such as an etcd that refuses its user; empty: they do."""
+    def end_reason(self) -> str:
+        """The reason why no more changes come, such as an etcd that refuses its user; empty: they still come."""
         return "" if self.answer is None else str(self.answer["failed"]["reason"])
 
-    def has_come(self, parts: int) -> bool:
+    def has_progressed(self, previous_parts: int) -> bool:
         """Return whether the state is known, or cannot be read, or more parts of it have arrived."""
-        return bool(self.revision or self.answer) or self.parts > parts
+        return bool(self.revision or self.answer) or self.received_parts > previous_parts
 
     def get(self, key: str) -> tuple[str, int] | None:
         """Return the text and the revision of a key."""
         return self._entries.get(key)
 
-    def revision_of(self, key: str) -> int:
-        """Return the last change of a key; 0: there is no such key."""
+    def get_revision(self, key: str) -> int:
+        """Return the revision of a key's last change; 0: there is no such key."""
         found = self._entries.get(key)
         return 0 if found is None else found[1]
 
-    def whole(self) -> Mapping[str, tuple[str, int]]:
+    def snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
         """Return all entries of one revision. The caller holds the membership's lock."""
         self._is_shared = True
         return self._entries
@@ -106,91 +106,93 @@ class Copy(Feed):
     def __len__(self) -> int:
         return len(self._entries)
 
-    def take(self, fields: Mapping[str, Any]) -> None:
-        """Take the whole state, changes that were made together, or a part of them."""
-        if fields["revision"] != self._arriving_at:
+    def apply_part(self, fields: Mapping[str, Any]) -> None:
+        """Apply the whole state, changes that were made together, or a part of either."""
+        if fields["revision"] != self._partial_revision:
             # If the daemon loses etcd while it sends the state, it begins anew.
-            self._arriving, self._arriving_at = [], fields["revision"]
-        self._arriving += [(each["key"], each.get("value"), each["revision"]) for each in fields["entries"]]
-        self.parts += 1
+            self._partial_entries, self._partial_revision = [], fields["revision"]
+        self._partial_entries += [(each["key"], each.get("value"), each["revision"]) for each in fields["entries"]]
+        self.received_parts += 1
         if fields["has_more"]:
             return
         if fields["is_whole"]:
-            self._entries, self._is_shared, self.trouble = {}, False, ""
-            self._awaits_whole = False
+            self._entries, self._is_shared, self.stale_reason = {}, False, ""
+            self._awaits_snapshot = False
         elif self._is_shared:
             self._entries, self._is_shared = dict(self._entries), False
-        for key, text, revision in self._arriving:
+        for key, text, revision in self._partial_entries:
             if text is None:
                 self._entries.pop(key, None)
             else:
                 self._entries[key] = (text, revision)
-        self._arriving = []
+        self._partial_entries = []
         self.revision = fields["revision"]
 
 
-class Log(Feed):
-    """The changes that a program has yet to take."""
+class ChangeFeed(StateFeed):
+    """A buffer of the changes of a state that a program has not read yet."""
 
     def __init__(self, state: str, revision: int) -> None:
         """Begin after a revision."""
         super().__init__(state, since=revision, unsafe=True)
         self._revision = revision
-        self._pending: deque[Mapping[str, Any]] = deque()
-        self._arriving: list[Mapping[str, Any]] = []
-        self._size = 0
+        self._unread_changes: deque[Mapping[str, Any]] = deque()
+        self._partial_entries: list[Mapping[str, Any]] = []
+        self._buffered_bytes = 0
         self._is_full = False
-        """Whether the program is so slow that this drops all further changes."""
+        """Whether the buffer is full because the program is slow, so that all further changes are dropped."""
 
-    def message(self) -> Message:
-        """Ask for all changes that are not known yet."""
+    def build_message(self) -> Message:
+        """Return the request for all changes that are not known yet."""
         self.fields = {**self.fields, "since": self._revision}
-        self._arriving = []
-        return super().message()
+        self._partial_entries = []
+        return super().build_message()
 
-    def take(self, fields: Mapping[str, Any]) -> None:
-        """Take changes that were made together, or a part of them."""
+    def apply_part(self, fields: Mapping[str, Any]) -> None:
+        """Buffer changes that were made together, or a part of them."""
         if self._is_full:
             return
-        self._arriving += fields["entries"]
+        self._partial_entries += fields["entries"]
         if not fields["has_more"]:
-            self._size += sum(CHANGE_BYTES + len(each.get("value", "")) for each in self._arriving)
-            self._pending.extend(self._arriving)
-            self._arriving, self._revision = [], fields["revision"]
-            self._is_full = self._size > MOST_WAITING_BYTES
+            self._buffered_bytes += sum(
+                CHANGE_OVERHEAD_BYTES + len(each.get("value", "")) for each in self._partial_entries
+            )
+            self._unread_changes.extend(self._partial_entries)
+            self._partial_entries, self._revision = [], fields["revision"]
+            self._is_full = self._buffered_bytes > MAX_BUFFERED_BYTES
 
-    def has_news(self) -> bool:
+    def has_updates(self) -> bool:
         """Return whether there are changes, or will be no more."""
-        return bool(self._pending) or self._is_full or self.answer is not None
+        return bool(self._unread_changes) or self._is_full or self.answer is not None
 
     def has_ended(self) -> bool:
         """Return whether there will be no more changes, and the program has taken all."""
-        return not self._pending and (self._is_full or self.answer is not None)
+        return not self._unread_changes and (self._is_full or self.answer is not None)
 
-    def next(self) -> Log | None:
-        """Return the log with the changes that this one has dropped; None: no further one can be followed.
+    def create_next_feed(self) -> ChangeFeed | None:
+        """Return a new feed for the changes that this one has dropped; None: no more can be followed.
 
         Raises:
             ChangesLostError: they are not kept any more.
         """
         if self.answer is None:
-            return Log(self.state, self._revision)
-        self.outcome()
+            return ChangeFeed(self.state, self._revision)
+        self.unwrap_answer()
         return None
 
-    def changes(self) -> Iterator[Change]:
+    def pop_changes(self) -> Iterator[Change]:
         """Return the changes that have come, each of them once."""
-        while self._pending:
-            each = self._pending.popleft()
+        while self._unread_changes:
+            each = self._unread_changes.popleft()
             # Not in `take`: if another program has written no JSON, this must fail, and not the membership's thread.
-            value = value_in(each["value"], each["key"]) if "value" in each else None
-            # A program that ends before it has the others of one step gets all of them again.
-            is_last = not self._pending or self._pending[0]["revision"] != each["revision"]
+            value = decode_value(each["value"], each["key"]) if "value" in each else None
+            # A program that stops before it has read all changes of one revision gets all of them again.
+            is_last = not self._unread_changes or self._unread_changes[0]["revision"] != each["revision"]
             revision = each["revision"] if is_last else each["revision"] - 1
             yield Change(each["key"], value, is_deleted="value" not in each, revision=revision)
 
 
-def copy_of(membership: Membership, state: str, *, unsafe: bool) -> Copy:
+def ensure_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> StateCopy:
     """Return this process's copy of a state, which may still be empty.
 
     Raises:
@@ -198,9 +200,14 @@ def copy_of(membership: Membership, state: str, *, unsafe: bool) -> Copy:
     """
     with membership.lock:
         found = next(
-            (each for each in membership.outbox.pending if isinstance(each, Copy) and each.state == state), None
+            (
+                each
+                for each in membership.outbox.pending_requests
+                if isinstance(each, StateCopy) and each.state == state
+            ),
+            None,
         )
         if found is None or membership.is_over:
-            found = Copy(state, unsafe=unsafe)
-            membership.begin(found)
+            found = StateCopy(state, unsafe=unsafe)
+            membership.submit_request(found)
         return found

@@ -7,46 +7,46 @@ from collections.abc import Mapping
 from typing import Any
 
 from quaestor_actors.cluster.errors import ClusterError
-from quaestor_actors.cluster.letters import json_text
+from quaestor_actors.cluster.message_content import encode_json
 
-MAX_BYTES = 1_000_000
-"""etcd takes requests of 1.5 MB."""
+MAX_CHANGE_BYTES = 1_000_000
+"""The maximum size of the values of one change. etcd takes requests of 1.5 MB."""
 MAX_KEY_BYTES = 512
 MAX_KEYS = 100
-"""So many can change together. etcd takes 128, and the peers daemon needs some itself."""
+"""The maximum number of keys in one change. etcd takes 128, and the peers daemon needs some itself."""
 
 
-def checked_name(name: str, *, what: str = "the name") -> str:
-    """Return the name of a state, or a key.
+def validate_name(name: str, *, what: str = "the name") -> str:
+    """Return the name of a state, or a key, after validating it.
 
     Raises:
-        ValueError: it is none.
+        ValueError: it is invalid.
     """
     if not isinstance(name, str) or not name or len(name.encode()) > MAX_KEY_BYTES:
         raise ValueError(f"{what} of a state is a text of 1 to {MAX_KEY_BYTES} bytes, not {name!r:.100}")
     return name
 
 
-def checked_key(key: str) -> str:
-    """Return a key.
+def validate_state_key(key: str) -> str:
+    """Return a key of a state after validating it.
 
     Raises:
-        ValueError: it is none.
+        ValueError: it is invalid.
     """
-    return checked_name(key, what="a key")
+    return validate_name(key, what="a key")
 
 
-def texts_of(values: Mapping[str, Any]) -> dict[str, str | None]:
+def encode_values(values: Mapping[str, Any]) -> dict[str, str | None]:
     """Return values as JSON.
 
     Raises:
         TypeError: a value is no JSON.
         ValueError: it has numbers that JSON does not have.
     """
-    return {key: json_text(value, what="a value of a state") for key, value in values.items()}
+    return {key: encode_json(value, what="a value of a state") for key, value in values.items()}
 
 
-def value_in(text: str, key: str) -> Any:
+def decode_value(text: str, key: str) -> Any:
     """Return the value of a key from its JSON.
 
     Raises:
@@ -61,22 +61,23 @@ def value_in(text: str, key: str) -> Any:
 
 
 def check_change(texts: Mapping[str, str | None], revisions: Mapping[str, int]) -> None:
-    """Complain about a change that etcd would refuse.
+    """Raise an error for a change that etcd would refuse.
 
     Args:
         texts: the new values as JSON; None: delete the key.
-        revisions: those of the keys on which the change depends.
+        revisions: the revisions of the keys on which the change depends.
 
     Raises:
-        ValueError: it has too many keys or bytes, or a key is none.
+        ValueError: it has too many keys or bytes, or a key is invalid.
     """
     keys = texts.keys() | revisions.keys()
     for key in keys:
-        checked_key(key)
+        validate_state_key(key)
     if len(keys) > MAX_KEYS:
         raise ValueError(f"{len(keys):,} keys cannot change together, but {MAX_KEYS}: change them in several steps")
-    if (size := sum(len(text or "") for text in texts.values())) > MAX_BYTES:
+    if (size := sum(len(text or "") for text in texts.values())) > MAX_CHANGE_BYTES:
         raise ValueError(
-            f"{', '.join(texts):.100}: the change has {size:,} bytes, and etcd takes at most {MAX_BYTES:,}: divide it "
+            f"{', '.join(texts):.100}: the change has {size:,} bytes, "
+            f"and etcd takes at most {MAX_CHANGE_BYTES:,}: divide it "
             "among several keys and steps, or store it elsewhere and name the place"
         )

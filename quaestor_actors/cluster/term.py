@@ -6,17 +6,17 @@ import os
 from typing import TYPE_CHECKING
 
 from quaestor_actors.cluster.errors import NotLeaderError
-from quaestor_actors.cluster.membership import Membership
-from quaestor_actors.cluster.terms import Lead
+from quaestor_actors.cluster.membership import GroupMembership
+from quaestor_actors.cluster.terms import TermState
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.state import State
 
 
-class KnownTerm:
+class BaseTerm:
     """The part of `Term` that never waits."""
 
-    def __init__(self, membership: Membership, lead: Lead) -> None:
+    def __init__(self, membership: GroupMembership, lead: TermState) -> None:
         """Take the term from the membership."""
         self._membership = membership
         self._lead = lead
@@ -30,7 +30,7 @@ class KnownTerm:
     @property
     def why_over(self) -> str:
         """The reason for the end of the term; empty while it holds."""
-        return "" if self.holds() else self._lead.stop_why or "its time is over"
+        return "" if self.holds() else self._lead.stop_reason or "its time is over"
 
     def holds(self) -> bool:
         """Return whether this process leads in this term, at this moment. Ask again before each step of the work."""
@@ -41,7 +41,7 @@ class KnownTerm:
             raise NotLeaderError(f"the term {self.token} is over: this process has left the group, or was forked")
 
 
-class Term(KnownTerm):
+class Term(BaseTerm):
     """A term of this process. When it is over, it stays over."""
 
     def wait(self, timeout_s: float | None = None) -> bool:
@@ -57,21 +57,21 @@ class Term(KnownTerm):
             StoreUnavailableError: etcd does not answer; the value may have been written or not.
         """
         self._check_membership()
-        self._membership.ask("write", written(self.token, key, value))
+        self._membership.ask("write", build_write_fields(self.token, key, value))
 
     def delete(self, key: str) -> None:
         """Delete a value of the group, like `write`."""
         self._check_membership()
-        self._membership.ask("write", written(self.token, key, None))
+        self._membership.ask("write", build_write_fields(self.token, key, None))
 
     def state(self, name: str, *, unsafe: bool = False) -> State:
         """Return a shared state that can be changed only while this term lasts; see `Cluster.state`."""
-        from quaestor_actors.cluster.state import state_of  # noqa: PLC0415 - only few members have states
+        from quaestor_actors.cluster.state import open_state  # noqa: PLC0415 - only few members have states
 
-        return state_of(self._membership, name, unsafe=unsafe, token=self.token)
+        return open_state(self._membership, name, unsafe=unsafe, token=self.token)
 
 
-def written(token: int, key: str, value: str | None) -> dict[str, int | str | None]:
+def build_write_fields(token: int, key: str, value: str | None) -> dict[str, int | str | None]:
     """Return the fields of the message `write`.
 
     Raises:
@@ -79,14 +79,14 @@ def written(token: int, key: str, value: str | None) -> dict[str, int | str | No
     """
     if not isinstance(value, str | None):
         raise TypeError(f"a value of a group is a text, not {type(value).__name__}: json.dumps makes one")
-    return {"token": token, "key": checked_key(key), "value": value}
+    return {"token": token, "key": validate_value_key(key), "value": value}
 
 
-def checked_key(key: str) -> str:
-    """Return a key of a value.
+def validate_value_key(key: str) -> str:
+    """Return the key of a group's value after validating it.
 
     Raises:
-        ValueError: it is no key.
+        ValueError: it is invalid.
     """
     if not isinstance(key, str) or not key:
         raise ValueError(f"the key of a value is a text that is not empty, not {key!r}")

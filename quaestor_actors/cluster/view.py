@@ -8,32 +8,32 @@ from typing import Any, NamedTuple
 
 from quaestor_actors.cluster.peer import Changed, Event, Joined, LeaderChanged, Left, Peer
 
-_UNSEEN = "this process had lost its connection meanwhile"
-"""The reason for changes of which the daemon has not said one."""
+_DEFAULT_REASON = "this process had lost its connection meanwhile"
+"""The reason that is given for changes for which the daemon has sent none."""
 
 
-class View(NamedTuple):
+class MembershipView(NamedTuple):
     """The group, as far as it is known."""
 
     peers: Mapping[str, Peer]
-    """By identifier."""
+    """The members, by identifier."""
     leader: Peer | None = None
 
 
-NOTHING = View({})
+EMPTY_VIEW = MembershipView({})
 
 
-def view_of(peers: Mapping[str, Peer], leader: str | None) -> View:
-    """Return the view with these members, of which the one with an identifier leads."""
-    found = {name: marked(peer, is_leader=name == leader) for name, peer in peers.items()}
+def build_view(peers: Mapping[str, Peer], leader: str | None) -> MembershipView:
+    """Return the view with these members and the leader with this identifier."""
+    found = {name: with_leader_flag(peer, is_leader=name == leader) for name, peer in peers.items()}
     if leader is None:
-        return View(found)
+        return MembershipView(found)
     # A program that takes part in etcd's own election is no member.
-    return View(found, found.get(leader) or Peer("", 0, leader, {}, is_leader=True))
+    return MembershipView(found, found.get(leader) or Peer("", 0, leader, {}, is_leader=True))
 
 
-def marked(peer: Peer, *, is_leader: bool) -> Peer:
-    """Return a member with another mark of leadership."""
+def with_leader_flag(peer: Peer, *, is_leader: bool) -> Peer:
+    """Return a member with `is_leader` set as given."""
     if peer.is_leader == is_leader:
         return peer
     found = copy(peer)
@@ -41,8 +41,8 @@ def marked(peer: Peer, *, is_leader: bool) -> Peer:
     return found
 
 
-def peer_of(document: Mapping[str, Any]) -> Peer:
-    """Return a member as the daemon describes it."""
+def parse_peer(document: Mapping[str, Any]) -> Peer:
+    """Return the member that a document of the daemon describes."""
     return Peer(
         document["host"],
         document["port"],
@@ -55,7 +55,7 @@ def peer_of(document: Mapping[str, Any]) -> Peer:
     )
 
 
-def differences(before: View, after: View, reasons: Mapping[str, str], why: str) -> list[Event]:
+def diff_views(before: MembershipView, after: MembershipView, reasons: Mapping[str, str], why: str) -> list[Event]:
     """Return the events that lead from one view to another.
 
     Args:
@@ -66,13 +66,15 @@ def differences(before: View, after: View, reasons: Mapping[str, str], why: str)
     """
     events: list[Event] = []
     for name, peer in after.peers.items():
-        former = before.peers.get(name)
-        if former is None:
+        previous = before.peers.get(name)
+        if previous is None:
             events.append(Joined(peer))
-        elif former is not peer and marked(former, is_leader=peer.is_leader) != peer:
+        elif previous is not peer and with_leader_flag(previous, is_leader=peer.is_leader) != peer:
             events.append(Changed(peer))
-    events += (Left(peer, reasons.get(name, _UNSEEN)) for name, peer in before.peers.items() if name not in after.peers)
+    events += (
+        Left(peer, reasons.get(name, _DEFAULT_REASON)) for name, peer in before.peers.items() if name not in after.peers
+    )
     old, new = before.leader, after.leader
     if (None if old is None else old.identifier) != (None if new is None else new.identifier):
-        events.append(LeaderChanged(old, new, why or _UNSEEN))
+        events.append(LeaderChanged(old, new, why or _DEFAULT_REASON))
     return events

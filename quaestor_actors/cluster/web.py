@@ -10,31 +10,31 @@ from functools import partial
 from typing import Any
 from urllib.parse import quote, unquote_to_bytes, urlparse
 
-from quaestor_actors.cluster.leader_address import Paths, address_of, other_leader
-from quaestor_actors.cluster.member import Member
+from quaestor_actors.cluster.leader_address import PathPrefixes, find_leader_address, find_other_leader
+from quaestor_actors.cluster.member import BaseCluster
 from quaestor_actors.cluster.peer import Peer
 
 RETRY_AFTER_S = 1
 
 Redirect = Callable[[Peer, str], str | None]
-"""Gets the leader, and the path of the request with its query. Returns the URL there; None: the leader has none."""
+"""A function from the leader and the request's path with query to the leader's URL; None: it has none."""
 
 Scope = Mapping[str, Any]
 Send = Callable[[dict[str, Any]], Awaitable[None]]
 
-_DENIAL = "websocket.http.response"
+_DENIAL_EXTENSION = "websocket.http.response"
 """The extension of ASGI with which a websocket's request gets a whole answer."""
-_PATH_SIGNS = "/!$&'()*+,;=:@"
-"""Signs that a path may have as they are, by RFC 3986, besides letters and digits."""
-_URL_SIGNS = "".join(map(chr, range(0x21, 0x7F)))
+_PATH_SAFE_CHARACTERS = "/!$&'()*+,;=:@"
+"""The characters besides letters and digits that a path may have unquoted, by RFC 3986."""
+_URL_SAFE_CHARACTERS = "".join(map(chr, range(0x21, 0x7F)))
 _ORIGIN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
-"""A request may name a whole URL (RFC 9112, 3.2.2), and some servers leave its scheme and host in the path."""
+"""The scheme and host that some servers leave in the path if a request names a whole URL (RFC 9112, 3.2.2)."""
 _READ_BYTES = 65_536
 
 
 def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
     app: Any,
-    cluster: Member,
+    cluster: BaseCluster,
     *,
     paths: Sequence[str] = ("/",),
     address: str = "http",
@@ -52,8 +52,8 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
         address: the key in the leader's metadata that has its address: `HOST:PORT`, a URL, or a port of its host.
         redirect: makes the URL instead.
     """
-    rule = _Rule(cluster, paths, address, redirect)
-    return _Asgi(app, rule) if _is_asgi(app) else _Wsgi(app, rule)
+    rule = _LeaderOnlyRule(cluster, paths, address, redirect)
+    return _AsgiMiddleware(app, rule) if _is_asgi(app) else _WsgiMiddleware(app, rule)
 
 
 def _is_asgi(app: Any) -> bool:
@@ -63,11 +63,13 @@ def _is_asgi(app: Any) -> bool:
     call = app.__call__ if is_object and callable(app) else app
     if inspect.iscoroutinefunction(call):
         return True
-    return _accepts(call, 3) and (not _accepts(call, 2) or inspect.iscoroutinefunction(inspect.unwrap(call)))
+    return _accepts_arguments(call, 3) and (
+        not _accepts_arguments(call, 2) or inspect.iscoroutinefunction(inspect.unwrap(call))
+    )
 
 
-def _accepts(call: Callable[..., Any], count: int) -> bool:
-    """Return whether a callable is known to take so many arguments; compiled code may have no signature."""
+def _accepts_arguments(call: Callable[..., Any], count: int) -> bool:
+    """Return whether a callable is known to take `count` arguments; compiled code may have no signature."""
     try:
         inspect.signature(call, follow_wrapped=False).bind(*range(count))
     except (TypeError, ValueError):
@@ -75,8 +77,8 @@ def _accepts(call: Callable[..., Any], count: int) -> bool:
     return True
 
 
-class _Answer:
-    """An answer instead of the application's."""
+class _HttpResponse:
+    """An HTTP response that the middleware sends instead of calling the application."""
 
     def __init__(self, status: int, reason: str, headers: Mapping[str, str], text: str) -> None:
         self.status = status
@@ -86,42 +88,44 @@ class _Answer:
         self.headers = {**headers, "Content-Type": "text/plain; charset=utf-8", "Content-Length": str(len(self.body))}
 
 
-class _Rule:
-    """Decides about each request."""
+class _LeaderOnlyRule:
+    """Decides for each request whether the application answers it, or it is redirected or refused."""
 
-    def __init__(self, cluster: Member, paths: Sequence[str], address: str, redirect: Redirect | None) -> None:
+    def __init__(self, cluster: BaseCluster, paths: Sequence[str], address: str, redirect: Redirect | None) -> None:
         self._cluster = cluster
-        self._paths = Paths(paths)
+        self._paths = PathPrefixes(paths)
         self._address = address
         self._redirect = redirect
 
-    def answer(self, path: str, roots: Sequence[str], target: Callable[[], str], scheme: str) -> _Answer | None:
+    def decide_response(
+        self, path: str, roots: Sequence[str], target: Callable[[], str], scheme: str
+    ) -> _HttpResponse | None:
         """Return the answer to a request; None: the application answers.
 
         Args:
-            path: that of the request, decoded, as the application gets it.
+            path: the path of the request, decoded, as the application gets it.
             roots: the places where the application is mounted, if the path may still start with one.
             target: returns the whole path and the query as the URL has them.
             scheme: `http`, `https`, `ws` or `wss`.
         """
         if not self._is_for_leader(path, roots) or self._cluster.is_leader():
             return None
-        leader = other_leader(self._cluster)
+        leader = find_other_leader(self._cluster)
         if leader is None:
-            return _unavailable("no leader at the moment; try again soon")
-        url = self._url(leader, target(), scheme)
+            return _build_unavailable_response("no leader at the moment; try again soon")
+        url = self._build_redirect_url(leader, target(), scheme)
         if url is None:
-            lack = "URL for this request" if self._redirect else f"address {self._address!r} in its metadata"
-            return _unavailable(f"the leader {leader.identifier} has no {lack}")
+            missing_part = "URL for this request" if self._redirect else f"address {self._address!r} in its metadata"
+            return _build_unavailable_response(f"the leader {leader.identifier} has no {missing_part}")
         # A URL is ASCII, and must not end the header.
-        url = quote(url, safe=_URL_SIGNS)
-        return _Answer(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
+        url = quote(url, safe=_URL_SAFE_CHARACTERS)
+        return _HttpResponse(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
 
     def _is_for_leader(self, path: str, roots: Sequence[str]) -> bool:
         """Return whether any framework could route a path to one of the leader's.
 
-        They differ, and the one behind this guard is unknown. The leader can answer a request too many; a follower
-        must not.
+        They differ, and the one behind this guard is unknown. Sending the leader an extra request is harmless, but a
+        follower must never answer one of the leader's.
         """
         for whole in (path, _parse_path(path)):
             mounts = [root.rstrip("/") for root in roots if root.strip("/") and whole.startswith(root.rstrip("/"))]
@@ -129,15 +133,15 @@ class _Rule:
             # Falcon routes by the whole path, and Starlette does if the mount ends within a segment.
             if not any(mount in self._paths and f"{whole}/".startswith(f"{mount}/") for mount in mounts):
                 routes.append(whole)
-            if any(each in self._paths for route in routes for each in _normalise(route)):
+            if any(each in self._paths for route in routes for each in _iter_route_variants(route)):
                 return True
         return False
 
-    def _url(self, leader: Peer, target: str, scheme: str) -> str | None:
+    def _build_redirect_url(self, leader: Peer, target: str, scheme: str) -> str | None:
         if self._redirect is not None:
             # To `urljoin`, a path that starts with two slashes names another host.
             return self._redirect(leader, f"/{target.lstrip('/')}")
-        address = address_of(leader, self._address)
+        address = find_leader_address(leader, self._address)
         if address is None:
             return None
         if "://" not in address:
@@ -155,7 +159,7 @@ def _parse_path(path: str) -> str:
         return path
 
 
-def _normalise(route: str) -> Iterator[str]:
+def _iter_route_variants(route: str) -> Iterator[str]:
     """Yield a route as it is, with single slashes, and without dot segments."""
     yield route
     # In a router's regular expression, `$` also matches before a last line feed.
@@ -164,43 +168,43 @@ def _normalise(route: str) -> Iterator[str]:
     yield posixpath.normpath(merged)
 
 
-def _unavailable(text: str) -> _Answer:
-    return _Answer(503, "Service Unavailable", {"Retry-After": str(RETRY_AFTER_S)}, text)
+def _build_unavailable_response(text: str) -> _HttpResponse:
+    return _HttpResponse(503, "Service Unavailable", {"Retry-After": str(RETRY_AFTER_S)}, text)
 
 
-def _target(path: str, query: str) -> str:
+def _quote_target(path: str, query: str) -> str:
     """Return path and query as in a URL. Characters beyond ASCII stand for bytes, as servers read them."""
     whole = _ORIGIN.sub("", path) + (f"?{query}" if query else "")
-    return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SIGNS)
+    return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SAFE_CHARACTERS)
 
 
-class _Wsgi:
-    def __init__(self, app: Any, rule: _Rule) -> None:
+class _WsgiMiddleware:
+    def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
         self._app = app
         self._rule = rule
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         # PEP 3333: each character stands for one byte of the decoded path. Bottle drops bytes that are no UTF-8.
         path = environ.get("PATH_INFO", "").encode("latin-1").decode(errors="ignore")
-        answer = self._rule.answer(path, (), lambda: _wsgi_target(environ), environ["wsgi.url_scheme"])
+        answer = self._rule.decide_response(path, (), lambda: _build_wsgi_target(environ), environ["wsgi.url_scheme"])
         if answer is None:
             found: Iterable[bytes] = self._app(environ, start_response)
             return found
-        _drop_body(environ)
+        _drain_body(environ)
         start_response(f"{answer.status} {answer.reason}", list(answer.headers.items()))
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [answer.body]
 
 
-def _wsgi_target(environ: Mapping[str, Any]) -> str:
+def _build_wsgi_target(environ: Mapping[str, Any]) -> str:
     """Return the path and the query of a request's URL."""
     decoded = f"{environ.get('SCRIPT_NAME', '')}{environ.get('PATH_INFO', '')}".encode("latin-1")
     # Most servers have the path as it came, too. The decoded one no longer distinguishes %2F from a slash.
     raw = str(environ.get("REQUEST_URI") or environ.get("RAW_URI") or "").partition("?")[0]
-    path = raw if unquote_to_bytes(raw.encode("latin-1")) == decoded else quote(decoded, safe=_PATH_SIGNS)
-    return _target(path, environ.get("QUERY_STRING", ""))
+    path = raw if unquote_to_bytes(raw.encode("latin-1")) == decoded else quote(decoded, safe=_PATH_SAFE_CHARACTERS)
+    return _quote_target(path, environ.get("QUERY_STRING", ""))
 
 
-def _drop_body(environ: Mapping[str, Any]) -> None:
+def _drain_body(environ: Mapping[str, Any]) -> None:
     """Read the body of a request. If the server closed the connection before, the client could miss the answer."""
     body, is_whole = environ["wsgi.input"], environ.get("wsgi.input_terminated", False)
     length = str(environ.get("CONTENT_LENGTH", ""))
@@ -209,8 +213,8 @@ def _drop_body(environ: Mapping[str, Any]) -> None:
         left -= len(part)
 
 
-class _Asgi:
-    def __init__(self, app: Any, rule: _Rule) -> None:
+class _AsgiMiddleware:
+    def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
         self._app = app
         self._rule = rule
         self._root = getattr(app, "root_path", None)
@@ -221,21 +225,21 @@ class _Asgi:
             scheme = scope.get("scheme") or ("http" if kind == "http" else "ws")
             # FastAPI replaces the server's mount with its own.
             roots = [root for root in (scope.get("root_path"), self._root) if isinstance(root, str)]
-            answer = self._rule.answer(scope["path"], roots, lambda: _asgi_target(scope), scheme)
+            answer = self._rule.decide_response(scope["path"], roots, lambda: _build_asgi_target(scope), scheme)
         if answer is None:
             await self._app(scope, receive, send)
-        elif kind == "websocket" and _DENIAL not in (scope.get("extensions") or {}):
+        elif kind == "websocket" and _DENIAL_EXTENSION not in (scope.get("extensions") or {}):
             # Before the connection is accepted, this becomes an answer with status 403.
             await send({"type": "websocket.close", "code": 1013, "reason": answer.text})
         else:
-            kind = "http.response" if kind == "http" else _DENIAL
+            kind = "http.response" if kind == "http" else _DENIAL_EXTENSION
             headers = [(name.lower().encode(), value.encode()) for name, value in answer.headers.items()]
             await send({"type": f"{kind}.start", "status": answer.status, "headers": headers})
             await send({"type": f"{kind}.body", "body": answer.body})
 
 
-def _asgi_target(scope: Scope) -> str:
+def _build_asgi_target(scope: Scope) -> str:
     """Return the path and the query of a request's URL."""
     raw = scope.get("raw_path")
-    path = quote(scope["path"], safe=_PATH_SIGNS) if raw is None else raw.decode("latin-1")
-    return _target(path, scope.get("query_string", b"").decode("latin-1"))
+    path = quote(scope["path"], safe=_PATH_SAFE_CHARACTERS) if raw is None else raw.decode("latin-1")
+    return _quote_target(path, scope.get("query_string", b"").decode("latin-1"))

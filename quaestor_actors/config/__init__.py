@@ -1,4 +1,4 @@
-"""From YAML files to frozen specifications, or to a list of located faults."""
+"""Loads YAML files into frozen specifications, or reports their errors with file and line."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from quaestor_actors.config.balancer import load_balancer
 from quaestor_actors.config.cluster import load_cluster
 from quaestor_actors.config.loaded import LoadedCluster
 from quaestor_actors.config.locate import (
-    default_config_directory,
-    files_to_watch,
     find_config_directory,
+    find_default_config_directory,
     find_leading_file,
+    list_files_to_watch,
 )
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
 
@@ -17,10 +17,10 @@ __all__ = [
     "CLUSTER_FILE",
     "LOAD_BALANCER_FILE",
     "LoadedCluster",
-    "default_config_directory",
-    "files_to_watch",
     "find_config_directory",
+    "find_default_config_directory",
     "find_leading_file",
+    "list_files_to_watch",
     "load_balancer",
     "load_cluster",
 ]

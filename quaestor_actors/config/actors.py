@@ -7,179 +7,202 @@ import subprocess
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from quaestor_actors.config.agent_hosts import known_hosts
-from quaestor_actors.config.keys.messages import name_hint
+from quaestor_actors.config.agent_hosts import resolve_host_names
+from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.models import ActorKeys
-from quaestor_actors.config.keys.plain_data import plain_data
+from quaestor_actors.config.keys.plain_data import read_plain_data
 from quaestor_actors.config.keys.sections import read_entries, read_section
-from quaestor_actors.config.yaml.values import shown
+from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
-from quaestor_actors.core.tree.user_actor_hosts import hosts_of, lacking
+from quaestor_actors.core.tree.user_actor_hosts import list_missing_capabilities, select_actor_hosts
 from quaestor_actors.util import running_code
-from quaestor_actors.util.directory_names import folder_of_release, release_of
+from quaestor_actors.util.directory_names import find_release, resolve_release_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
-    from quaestor_actors.config.hosts import Hosts
+    from quaestor_actors.config.hosts import ConfiguredHosts
     from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.config.keys.models import ClusterKeys
-    from quaestor_actors.config.keys.sections import Section
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.keys.sections import ConfigSection
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-_TRIAL_S: Final = 10.0
-"""Imports should take far less."""
+_IMPORT_TIMEOUT_S: Final = 10.0
+"""The seconds allowed for importing an actor's class. Imports should take far less."""
 
 
 def read_actors(
-    cluster: Section[ClusterKeys],
-    hosts: Hosts,
+    cluster: ConfigSection[ClusterKeys],
+    hosts: ConfiguredHosts,
     *,
     agent_types: Iterable[str],
-    folder: Path,
+    directory: Path,
     links: Mapping[str, str],
-    report: Report,
+    report: ConfigReport,
 ) -> tuple[ActorSpec, ...]:
-    """Return the actors of a cluster; report their faults.
+    """Return the actors of a cluster; report their errors.
 
-    If an actor may run on this host, its class is tried out, and the capabilities that the class requires are added.
+    If an actor may run on this host, its class is imported as a test, and the capabilities that the class requires are
+    added.
 
     Args:
         cluster: the keys of `clusterConfig`.
         hosts: the hosts of the cluster.
         agent_types: names that are taken.
-        folder: the folder of the file, which may hold the modules of the classes.
-        links: those in the path of the folder.
-        report: takes the faults and warnings.
+        directory: the directory of the file, which may hold the modules of the classes.
+        links: the symbolic links in the path of the directory.
+        report: collects the errors and warnings.
     """
     entry = cluster.entries.get("actors")
-    if entry is None or "actors" in cluster.broken:
+    if entry is None or "actors" in cluster.invalid_keys:
         return ()
     taken = {agent_type.lower() for agent_type in agent_types}
     actors = []
-    for name, inner in read_entries(entry.node, None, report=report, path=entry.value.path).items():
-        section = read_section(inner.node, ActorKeys, report=report, place=inner.value)
+    for name, inner in read_entries(entry.node, None, report=report, path=entry.value_place.path).items():
+        section = read_section(inner.node, ActorKeys, report=report, place=inner.value_place)
         if name.lower() in taken:
-            report.fault(inner.key, f"an agent already has the name {shown(name)}; use another one")
-        actors.append(_actor(name, section, hosts, folder=folder, links=links, report=report))
+            report.add_error(
+                inner.key_place, f"an agent already has the name {format_safe_excerpt(name)}; use another one"
+            )
+        actors.append(_read_actor(name, section, hosts, directory=directory, links=links, report=report))
     return tuple(actors)
 
 
-def _actor(
-    name: str, section: Section[ActorKeys], hosts: Hosts, *, folder: Path, links: Mapping[str, str], report: Report
+def _read_actor(
+    name: str,
+    section: ConfigSection[ActorKeys],
+    hosts: ConfiguredHosts,
+    *,
+    directory: Path,
+    links: Mapping[str, str],
+    report: ConfigReport,
 ) -> ActorSpec:
-    keys, before = section.keys, len(report.faults)
-    if "class" not in section.entries.keys() | section.broken:
-        report.fault(section.place.named(section.path_of("class")), "missing; write package.module:Class")
+    keys, before = section.keys, len(report.errors)
+    if "class" not in section.entries.keys() | section.invalid_keys:
+        report.add_error(
+            section.place.with_path(section.format_key_path("class")), "missing; write package.module:Class"
+        )
     _check_restarts(section, report)
     spec = ActorSpec(
         name=name,
         class_name=keys.class_name or "",
-        folder=str(folder.absolute()),
-        release=release_of(folder, str(folder.absolute()), links=links),
-        settings=_settings(section.entries.get("settings"), report) if "settings" not in section.broken else {},
-        hosts=_hosts(section, hosts, report),
+        folder=str(directory.absolute()),
+        release=find_release(directory, str(directory.absolute()), links=links),
+        settings=_read_actor_settings(section.entries.get("settings"), report)
+        if "settings" not in section.invalid_keys
+        else {},
+        hosts=_read_actor_hosts(section, hosts, report),
         requires=tuple(dict.fromkeys(keys.requires)),
         restart=keys.restart,
         intensity=None if keys.intensity is None else Intensity(limit=keys.intensity, period_s=keys.period_seconds),
         essential=keys.essential,
     )
     _check_requirements(spec, section, hosts, report)
-    if len(report.faults) > before or section.broken or not _may_be_here(spec, hosts):
+    if len(report.errors) > before or section.invalid_keys or not _may_run_on_this_host(spec, hosts):
         return spec
     return _with_class_requirements(spec, section, hosts, report)
 
 
-def _check_restarts(section: Section[ActorKeys], report: Report) -> None:
-    if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.broken:
-        report.fault(section.place_of("periodSeconds"), "needs intensity, the number of restarts within the period")
+def _check_restarts(section: ConfigSection[ActorKeys], report: ConfigReport) -> None:
+    if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.invalid_keys:
+        report.add_error(
+            section.locate_key("periodSeconds"), "needs intensity, the number of restarts within the period"
+        )
     if section.keys.restart is RestartType.TEMPORARY and "intensity" in section.entries:
-        report.warn(section.place_of("intensity"), "has no effect; an actor with restart temporary is not restarted")
+        report.warn(section.locate_key("intensity"), "has no effect; an actor with restart temporary is not restarted")
 
 
-# Where it runs
+# The hosts of an actor
 
 
-def _hosts(section: Section[ActorKeys], hosts: Hosts, report: Report) -> tuple[str, ...]:
+def _read_actor_hosts(
+    section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
+) -> tuple[str, ...]:
     if not hosts.is_given:
         for key in ("hosts", "requires"):
             if key in section.entries:
-                report.fault(section.entries[key].key, "clusterConfig has no hosts; add them there, or remove this")
+                report.add_error(
+                    section.entries[key].key_place, "clusterConfig has no hosts; add them there, or remove this"
+                )
         return ()
-    if "hosts" not in section.entries or "hosts" in section.broken:
+    if "hosts" not in section.entries or "hosts" in section.invalid_keys:
         return ()
     if not section.keys.hosts:
-        report.fault(section.place_of("hosts"), "names no host; remove it to allow all hosts")
-    return known_hosts(section.entries["hosts"], section.keys.hosts, hosts, report)
+        report.add_error(section.locate_key("hosts"), "names no host; remove it to allow all hosts")
+    return resolve_host_names(section.entries["hosts"], section.keys.hosts, hosts, report)
 
 
-def _check_requirements(spec: ActorSpec, section: Section[ActorKeys], hosts: Hosts, report: Report) -> None:
-    """Report capabilities that no host has, and named hosts that lack a required capability."""
-    if not hosts.is_complete or not hosts.specs or section.broken & {"hosts", "requires"}:
+def _check_requirements(
+    spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
+) -> None:
+    """Report capabilities that no host has, and named hosts without a required capability."""
+    if not hosts.is_complete or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
         return
     entry = section.entries.get("requires")
     for at, capability in enumerate(section.keys.requires):
-        if entry is not None and (problem := _unknown_capability(capability, hosts)):
-            report.fault(entry.item(at), problem)
+        if entry is not None and (problem := _explain_unknown_capability(capability, hosts)):
+            report.add_error(entry.locate_item(at), problem)
             return
-    place = section.place_of("hosts") if spec.hosts else section.place_of("requires")
-    if problem := _unplaceable(spec, hosts):
-        report.fault(place, problem)
+    place = section.locate_key("hosts") if spec.hosts else section.locate_key("requires")
+    if problem := _explain_unplaceable_actor(spec, hosts):
+        report.add_error(place, problem)
 
 
-def _unknown_capability(capability: str, hosts: Hosts) -> str:
+def _explain_unknown_capability(capability: str, hosts: ConfiguredHosts) -> str:
     known = sorted({each for host in hosts.specs for each in host.capabilities})
     if capability in known:
         return ""
-    hint = name_hint(capability, known) if known else "none has any"
-    return f"no host has the capability {shown(capability)} ({hint})"
+    hint = suggest_known_name(capability, known) if known else "none has any"
+    return f"no host has the capability {format_safe_excerpt(capability)} ({hint})"
 
 
-def _unplaceable(spec: ActorSpec, hosts: Hosts) -> str:
-    """Return the reason why an actor cannot run on its hosts; empty: it can."""
+def _explain_unplaceable_actor(spec: ActorSpec, hosts: ConfiguredHosts) -> str:
+    """Return the reason why an actor cannot run on its hosts, or an empty string if it can."""
     for host in hosts.specs:
-        if host.name in spec.hosts and (missing := lacking(spec.requires, host.capabilities)):
+        if host.name in spec.hosts and (missing := list_missing_capabilities(spec.requires, host.capabilities)):
             return f"{host.name} lacks the required capability {missing[0]}"
-    if spec.requires and not hosts_of(spec, hosts.specs):
+    if spec.requires and not select_actor_hosts(spec, hosts.specs):
         return f"no host has all of {', '.join(spec.requires)}"
     return ""
 
 
-def _may_be_here(spec: ActorSpec, hosts: Hosts) -> bool:
+def _may_run_on_this_host(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
     if not hosts.is_given:
         return True
-    return hosts.own is not None and hosts.own.name in hosts_of(spec, hosts.specs)
+    return hosts.own_host is not None and hosts.own_host.name in select_actor_hosts(spec, hosts.specs)
 
 
-# Its class
+# The class of an actor
 
 
-def _with_class_requirements(spec: ActorSpec, section: Section[ActorKeys], hosts: Hosts, report: Report) -> ActorSpec:
+def _with_class_requirements(
+    spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
+) -> ActorSpec:
     """Add the capabilities that the class of an actor requires; report a class that cannot be used."""
-    place = section.place_of("class")
-    own = _try_out(spec, place, report)
+    place = section.locate_key("class")
+    own = _test_import_class(spec, place, report)
     if not hosts.specs:
         # Capabilities only choose between hosts.
         return spec
     spec = replace(spec, requires=tuple(dict.fromkeys((*spec.requires, *own))))
     for capability in own:
-        if problem := _unknown_capability(capability, hosts):
-            report.fault(place, f"{spec.class_name} requires a capability: {problem}")
+        if problem := _explain_unknown_capability(capability, hosts):
+            report.add_error(place, f"{spec.class_name} requires a capability: {problem}")
             return spec
-    if problem := _unplaceable(spec, hosts):
-        report.fault(place, f"{spec.class_name} requires {', '.join(own)}: {problem}")
+    if problem := _explain_unplaceable_actor(spec, hosts):
+        report.add_error(place, f"{spec.class_name} requires {', '.join(own)}: {problem}")
     return spec
 
 
-def _try_out(spec: ActorSpec, place: Place, report: Report) -> tuple[str, ...]:
+def _test_import_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tuple[str, ...]:
     """Load a class in a separate process, because it is the user's code; return the capabilities that it requires."""
     # The actor does not load classes from the current directory, either.
-    command = running_code.build_command("quaestor_actors.adapters.actor_class")
+    command = running_code.build_module_command("quaestor_actors.adapters.actor_class")
     request = {
         "class": spec.class_name,
-        "folder": folder_of_release(spec.folder, spec.release),
+        "folder": resolve_release_directory(spec.folder, spec.release),
         "settings": spec.settings,
     }
     try:
@@ -188,26 +211,26 @@ def _try_out(spec: ActorSpec, place: Place, report: Report) -> tuple[str, ...]:
             input=json.dumps(request).encode(),
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            timeout=_TRIAL_S,
+            timeout=_IMPORT_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        report.lack(place, f"{spec.class_name} takes longer than {_TRIAL_S:g} s to import")
+        report.add_missing_prerequisite(place, f"{spec.class_name} takes longer than {_IMPORT_TIMEOUT_S:g} s to import")
         return ()
     try:
         answer = json.loads(trial.stdout or b"")
     except ValueError:
-        report.fault(place, f"the process exited with code {trial.returncode} while it imported {spec.class_name}")
+        report.add_error(place, f"the process exited with code {trial.returncode} while it imported {spec.class_name}")
         return ()
     if answer.get("mayPass"):
-        report.lack(place, answer["problem"])
+        report.add_missing_prerequisite(place, answer["problem"])
     elif "problem" in answer:
-        report.fault(place, answer["problem"])
+        report.add_error(place, answer["problem"])
     return tuple(answer.get("requires", ()))
 
 
-def _settings(entry: KeyEntry | None, report: Report) -> dict[str, Any]:
+def _read_actor_settings(entry: KeyEntry | None, report: ConfigReport) -> dict[str, Any]:
     if entry is None:
         return {}
-    found = plain_data(entry.node, entry.value.path, report)
+    found = read_plain_data(entry.node, entry.value_place.path, report)
     return found if isinstance(found, dict) else {}

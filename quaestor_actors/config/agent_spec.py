@@ -9,9 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.config.checks.probing import assumes_health
-from quaestor_actors.config.checks.supervision import backoff_spec
-from quaestor_actors.config.keys.value_rules import MANUAL
+from quaestor_actors.config.checks.probing import parse_assume_healthy
+from quaestor_actors.config.checks.supervision import build_backoff
+from quaestor_actors.config.keys.value_rules import MANUAL_SCHEDULE
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Intensity, RestartType
@@ -30,27 +30,27 @@ from quaestor_actors.core.spec import (
 )
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import followed, release_of
+from quaestor_actors.util.directory_names import find_release, substitute_link_targets
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from quaestor_actors.config.checks.process import Program
+    from quaestor_actors.config.checks.process import MemberProgram
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.keys.models import AgentKeys
 
 
-def agent_spec(
+def build_agent_spec(
     agent: AgentSection,
     *,
     process_count: int,
     environ: Mapping[str, str],
-    executable: Program | None = None,
+    executable: MemberProgram | None = None,
     working_directory: str | None = None,
     depends_on: tuple[tuple[str, Condition], ...] = (),
     tls: ClientTls | None = None,
 ) -> AgentSpec:
-    """Return the specification of an agent without faults.
+    """Return the specification of an agent that has no errors.
 
     Args:
         agent: the agent as the file gives it.
@@ -65,13 +65,13 @@ def agent_spec(
     return AgentSpec(
         agent_type=agent.agent_type,
         executable=None if executable is None else executable.path,
-        places=() if executable is None else executable.places,
+        places=() if executable is None else executable.candidate_paths,
         arguments=keys.command_line_arguments,
         environment=tuple(keys.environment_variables.items()),
         process_count=process_count,
         hosts=agent.hosts,
-        floating=agent.floating,
-        numbers=None if agent.floating is None else (),
+        floating=agent.floating_spec,
+        numbers=None if agent.floating_spec is None else (),
         ports=keys.ports,
         host_name=keys.host_name,
         use_tls=keys.use_tls,
@@ -84,32 +84,34 @@ def agent_spec(
         memory_limit_bytes=keys.memory_limit_megabytes * BYTES_PER_MEGABYTE or None,
         cpu_limit=keys.cpu_limit or None,
         output=OutputSpec(max_bytes=keys.log_max_megabytes * BYTES_PER_MEGABYTE, files=keys.log_files),
-        probe=_probe_spec(keys, environ=environ),
+        probe=_build_probe_spec(keys, environ=environ),
         startup_deadline_s=keys.startup_wait_seconds,
         start_concurrency=keys.start_concurrency,
         depends_on=depends_on,
-        restart=_restart_spec(keys),
-        stop=_stop_spec(keys),
-        recycling=_recycling_spec(keys),
+        restart=_build_restart_spec(keys),
+        stop=_build_stop_spec(keys),
+        recycling=_build_recycling_spec(keys),
         never_run_twice=keys.never_run_twice,
-        job=_job_spec(keys),
+        job=_build_job_spec(keys),
         max_run_s=keys.max_run_seconds if keys.schedule is None else None,
         essential=keys.essential,
         significant=keys.significant,
         exclude_from_registry=keys.exclude_from_service_registry,
         # Another host may start a floating member as soon as this cluster stops.
-        shutdown_action=ShutdownAction(keys.cluster_shutdown_action) if agent.floating is None else ShutdownAction.KILL,
+        shutdown_action=ShutdownAction(keys.cluster_shutdown_action)
+        if agent.floating_spec is None
+        else ShutdownAction.KILL,
     )
 
 
-def _probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
+def _build_probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
     """Return the health check of an agent's members.
 
     Args:
         keys: the keys of the agent.
         environ: the environment of this process. It may turn health checks off, as may the agent's own variables.
     """
-    if keys.schedule is not None or assumes_health(keys.environment_variables) or assumes_health(environ):
+    if keys.schedule is not None or parse_assume_healthy(keys.environment_variables) or parse_assume_healthy(environ):
         return ProbeSpec(kind=ProbeKind.NONE)
     return ProbeSpec(
         kind=keys.probe,
@@ -122,7 +124,7 @@ def _probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
     )
 
 
-def _restart_spec(keys: AgentKeys) -> RestartSpec:
+def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
     """Return the restart rules of an agent."""
     intensity = None
     if keys.intensity is not None:
@@ -131,16 +133,16 @@ def _restart_spec(keys: AgentKeys) -> RestartSpec:
         type=keys.restart if keys.schedule is None else RestartType.TEMPORARY,
         strategy=keys.strategy,
         intensity=intensity,
-        backoff=backoff_spec(keys),
+        backoff=build_backoff(keys),
         auto_shutdown=keys.auto_shutdown,
     )
 
 
-def _job_spec(keys: AgentKeys) -> JobSpec | None:
+def _build_job_spec(keys: AgentKeys) -> JobSpec | None:
     if keys.schedule is None:
         return None
     return JobSpec(
-        schedule=None if keys.schedule == MANUAL else keys.schedule,
+        schedule=None if keys.schedule == MANUAL_SCHEDULE else keys.schedule,
         time_zone=keys.time_zone,
         missed=keys.missed_runs,
         overlapping=keys.overlapping_runs,
@@ -148,11 +150,11 @@ def _job_spec(keys: AgentKeys) -> JobSpec | None:
     )
 
 
-def _stop_spec(keys: AgentKeys) -> StopSpec:
+def _build_stop_spec(keys: AgentKeys) -> StopSpec:
     return StopSpec(signal=keys.stop_signal, drain_s=keys.drain_seconds, deadline_s=keys.max_shutdown_time_seconds)
 
 
-def _recycling_spec(keys: AgentKeys) -> RecyclingSpec:
+def _build_recycling_spec(keys: AgentKeys) -> RecyclingSpec:
     return RecyclingSpec(
         interval_s=keys.recycling_interval_hours * SECONDS_PER_HOUR,
         memory_bytes=keys.recycling_memory_megabytes * BYTES_PER_MEGABYTE,
@@ -162,32 +164,33 @@ def _recycling_spec(keys: AgentKeys) -> RecyclingSpec:
     )
 
 
-def with_release(spec: AgentSpec, folder: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
-    """Return the specification with its release: the folder behind the link that leads to its program, folder or files.
+def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
+    """Return the specification with its release: the target of the link to its program, directory or files.
 
     Args:
         spec: the specification of the agent.
-        folder: the folder of the configuration, from `stable_name`.
-        links: those in its path.
-        is_one_off: it runs for every release. A migration that is left out does harm, and one too many does not.
+        directory: the directory of the configuration, from `build_stable_path`.
+        links: the symbolic links in the path of that directory.
+        is_one_off: whether the agent is a one-off step, which runs for every release. A migration that is left out does
+            harm, and one too many does not.
     """
     if not links:
         return spec
     # A new release does not concern etcd: it keeps its data, and reads changed certificates by itself.
-    files = () if spec.agent_type == KEY_VALUE_STORE else _named_files(spec, folder, links)
-    release = release_of(
-        folder, spec.executable, spec.working_directory, *files, str(folder) if is_one_off else None, links=links
+    files = () if spec.agent_type == KEY_VALUE_STORE else _list_argument_files(spec, directory, links)
+    release = find_release(
+        directory, spec.executable, spec.working_directory, *files, str(directory) if is_one_off else None, links=links
     )
     return replace(spec, release=release, links=() if release is None else tuple(links.items()))
 
 
-def _named_files(spec: AgentSpec, folder: Path, links: Mapping[str, str]) -> Iterator[str]:
+def _list_argument_files(spec: AgentSpec, directory: Path, links: Mapping[str, str]) -> Iterator[str]:
     """Yield the files among the arguments, such as the script of an interpreter."""
-    start = Path(spec.working_directory or folder)
+    start = Path(spec.working_directory or directory)
     for word in shlex.split(spec.arguments):
         # Of `--config=app.toml` the value counts.
         name = word.rpartition("=")[2]
-        real = followed(str(start / name), links)
+        real = substitute_link_targets(str(start / name), links)
         with suppress(UnresponsiveError):
-            if name and bounded.read(real, os.path.exists, real):
+            if name and bounded.read_with_timeout(real, os.path.exists, real):
                 yield str(start / name)

@@ -6,35 +6,35 @@ import subprocess
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quaestor_actors.config.agent_spec import agent_spec
-from quaestor_actors.config.checks.certificate import check_authorities, check_certificate, check_client_tls
+from quaestor_actors.config.agent_spec import build_agent_spec
+from quaestor_actors.config.checks.certificate import check_ca_file, check_certificate, check_client_tls
 from quaestor_actors.config.checks.ports import (
-    Claim,
-    check_claims,
+    PortClaim,
+    check_port_conflicts,
     check_port_count,
-    claims_of,
-    host_key,
-    on_same_host,
+    is_same_host,
+    list_port_claims,
+    normalize_host_name,
 )
-from quaestor_actors.config.digest import digest_of
+from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.discovery import read_dns, read_xds
-from quaestor_actors.config.files import ConfigFiles, FormerFiles
+from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
 from quaestor_actors.config.keys.agents import AgentSection, read_agents
 from quaestor_actors.config.keys.models import LoadBalancerKeys
-from quaestor_actors.config.keys.original_project import with_current_keys
-from quaestor_actors.config.keys.sections import Section, read_entries, read_section
+from quaestor_actors.config.keys.original_project import translate_original_keys
+from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.loaded import LoadedCluster
 from quaestor_actors.config.metrics import read_metrics
 from quaestor_actors.config.services import read_services, warn_of_unknown_services
 from quaestor_actors.config.store import (
-    OF_CLIENTS,
-    OF_MEMBERS,
-    check_hosts,
+    ETCD_CLIENT_KEYS,
+    ETCD_MEMBER_KEYS,
+    build_store_spec,
+    check_etcd_hosts,
     check_store_keys,
-    external_addresses,
-    store_spec,
+    list_external_addresses,
 )
-from quaestor_actors.config.yaml.report import Place, Report, place_of
+from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE
 from quaestor_actors.core.location import ClientTls, join_address
@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.core.configuration import Configuration
 
-_OF_SERVICES = frozenset(
+_SERVICE_KEYS = frozenset(
     {
         "agentType",
         "processCount",
@@ -68,12 +68,12 @@ _OF_SERVICES = frozenset(
         "caCertificateFile",
         "serviceNames",
         "excludeFromServiceRegistry",
-        *OF_CLIENTS,
+        *ETCD_CLIENT_KEYS,
     }
 )
 """Keys of an agent that locate its services. The other keys concern its processes and their health checks."""
 
-_OF_PROBES = frozenset(
+_PROBE_KEYS = frozenset(
     {
         "probe",
         "probePath",
@@ -86,79 +86,79 @@ _OF_PROBES = frozenset(
 )
 
 
-_OUR_RANKINGS = frozenset({"least_loaded", "original"})
+_BUILTIN_RANKINGS = frozenset({"least_loaded", "original"})
 
-_NO_MODULE = 3
+_NO_MODULE_EXIT_CODE = 3
 """Exit code of `adapters.balancing.ranking_plugin` when the module of a ranking is missing."""
 
-_RANKING_TRIAL_S = 10.0
-"""Longer than any import should take."""
+_RANKING_TEST_TIMEOUT_S = 10.0
+"""The seconds allowed for importing and testing a ranking; longer than any import should take."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerFile:
     """The contents of the load balancer's file."""
 
-    given: frozenset[str]
+    given_keys: frozenset[str]
     """The keys of `loadBalancerConfig` in the file."""
-    broken: frozenset[str]
-    """The keys with a fault."""
+    invalid_keys: frozenset[str]
+    """The keys that have an error."""
     spec: BalancerSpec
-    """Has the default for every key with a fault."""
-    workers: tuple[Claim, ...]
+    """The balancer's specification, with the default for every key that has an error."""
+    worker_claims: tuple[PortClaim, ...]
     """The addresses of the file's `Worker` agents."""
-    stores: tuple[tuple[Place, StoreSpec], ...]
+    stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
     """The etcds that may hold the registry, each with its place, in file order."""
     metrics: MetricsSpec | None
-    """Only a balancer that runs alone uses this."""
-    metrics_place: Place
-    service_places: Mapping[str, Place]
+    """The metrics settings. Only a balancer that runs alone uses them."""
+    metrics_place: PlaceInFile
+    service_places: Mapping[str, PlaceInFile]
     """The place of each name in `services`."""
     agents: tuple[AgentSection, ...]
 
 
 def read_balancer_file(
-    file: Path, files: ConfigFiles, *, report: Report, environ: Mapping[str, str]
+    file: Path, files: ConfigFiles, *, report: ConfigReport, environ: Mapping[str, str]
 ) -> BalancerFile | None:
-    """Read one of the files as far as possible, and report its faults; None: it has no usable document."""
-    root = files.resolved(file, report, environ=environ)
+    """Read one of the files as far as possible and report its errors. Return None if it has no usable document."""
+    root = files.load_resolved_document(file, report, environ=environ)
     if root is None:
         return None
-    root = with_current_keys(root, report, is_run=False)
+    root = translate_original_keys(root, report, starts_agents=False)
     entries = read_entries(root, ("loadBalancerConfig", "agents", "clusterConfig"), report=report, path="")
     entries = {key: entry for key, entry in entries.items() if not is_null(entry.node)}
     agents = read_agents(entries.get("agents"), report)
-    is_clusters = "clusterConfig" in entries
-    if is_clusters:
+    is_cluster_file = "clusterConfig" in entries
+    if is_cluster_file:
         agents = tuple(agent for agent in agents if agent.agent_type in {"", WORKER, KEY_VALUE_STORE})
     for agent in agents:
-        _check_agent(agent, report, is_clusters=is_clusters)
+        _check_agent(agent, report, is_cluster_file=is_cluster_file)
     config = entries.get("loadBalancerConfig")
-    place = place_of(root, "loadBalancerConfig") if config is None else config.value
+    place = locate_node(root, "loadBalancerConfig") if config is None else config.value_place
     node = None if config is None else config.node
     section = read_section(node, LoadBalancerKeys, report=report, place=place)
-    return read_balancer(section, agents=agents, folder=files.folder, report=report, environ=environ)
+    return read_balancer(section, agents=agents, directory=files.stable_directory, report=report, environ=environ)
 
 
 def read_balancer(
-    section: Section[LoadBalancerKeys],
+    section: ConfigSection[LoadBalancerKeys],
     *,
     agents: tuple[AgentSection, ...],
-    folder: Path,
-    report: Report,
+    directory: Path,
+    report: ConfigReport,
     environ: Mapping[str, str],
 ) -> BalancerFile:
-    """Read `loadBalancerConfig`; report its faults.
+    """Read `loadBalancerConfig`; report its errors.
 
     Args:
         section: the keys of `loadBalancerConfig`.
         agents: the external services that the file names.
-        folder: the folder in which relative paths start.
-        report: takes the faults.
+        directory: the directory in which relative paths start.
+        report: collects the errors.
         environ: the environment of this process.
     """
-    certificate, key = check_certificate(section, folder=folder, report=report)
-    authorities = check_authorities(section, section.keys.ca_certificate_file, folder=folder, report=report)
+    certificate, key = check_certificate(section, directory=directory, report=report)
+    ca_file = check_ca_file(section, section.keys.ca_certificate_file, directory=directory, report=report)
     _check_mutual_tls(section, report)
     _check_ranking(section, report)
     metrics, claims_of_metrics = read_metrics(section, report)
@@ -177,106 +177,112 @@ def read_balancer(
         recently_used_timeout_s=section.keys.recently_used_timeout_seconds,
         ranking=section.keys.ranking,
         load_report_max_age_s=section.keys.load_report_max_age_seconds,
-        ca_certificate_file=authorities,
+        ca_certificate_file=ca_file,
         xds=xds,
         dns=dns,
         services=services,
         agents=tuple(
-            _service_spec(
+            _build_service_spec(
                 agent,
-                tls=check_client_tls(agent, authorities=authorities, folder=folder, report=report),
+                tls=check_client_tls(agent, default_ca_file=ca_file, directory=directory, report=report),
                 environ=environ,
             )
             for agent in agents
         ),
     )
     return BalancerFile(
-        given=frozenset(section.entries),
-        broken=section.broken,
+        given_keys=frozenset(section.entries),
+        invalid_keys=section.invalid_keys,
         spec=spec,
-        workers=tuple(claims_of(agent for agent in agents if agent.agent_type == WORKER)),
-        stores=_stores(agents, spec, folder=folder, environ=environ, report=report),
+        worker_claims=tuple(list_port_claims(agent for agent in agents if agent.agent_type == WORKER)),
+        stores=_build_store_specs(agents, spec, directory=directory, environ=environ, report=report),
         metrics=metrics,
-        metrics_place=section.place_of("metrics"),
+        metrics_place=section.locate_key("metrics"),
         service_places=service_places,
         agents=agents,
     )
 
 
-def _stores(
+def _build_store_specs(
     agents: tuple[AgentSection, ...],
     spec: BalancerSpec,
     *,
-    folder: Path,
+    directory: Path,
     environ: Mapping[str, str],
-    report: Report,
-) -> tuple[tuple[Place, StoreSpec], ...]:
+    report: ConfigReport,
+) -> tuple[tuple[PlaceInFile, StoreSpec], ...]:
     return tuple(
         (
             agent.type_place,
-            store_spec(agent, external_addresses(agent), tls=read.tls, folder=folder, environ=environ, report=report),
+            build_store_spec(
+                agent, list_external_addresses(agent), tls=read.tls, directory=directory, environ=environ, report=report
+            ),
         )
         for agent, read in zip(agents, spec.agents, strict=True)
         if agent.agent_type == KEY_VALUE_STORE
     )
 
 
-def warn_of_unknown_workers(file: BalancerFile | None, managed: Iterable[Claim], report: Report) -> None:
+def warn_of_unknown_workers(
+    file: BalancerFile | None, managed_claims: Iterable[PortClaim], report: ConfigReport
+) -> None:
     """Warn of `Worker` agents in the balancer's file that the cluster does not run."""
-    known = {(own.port, host_key(own.host_name)) for own in managed}
-    for worker in () if file is None else file.workers:
-        is_known = (worker.port, host_key(worker.host_name)) in known
+    known = {(own.port, normalize_host_name(own.host_name)) for own in managed_claims}
+    for worker in () if file is None else file.worker_claims:
+        is_known = (worker.port, normalize_host_name(worker.host_name)) in known
         if not is_known and worker.place is not None:
             address = join_address(worker.host_name, worker.port)
             report.warn(worker.place, f"{address} is not balanced; the cluster runs no such service")
 
 
-def _check_mutual_tls(section: Section[LoadBalancerKeys], report: Report) -> None:
+def _check_mutual_tls(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
     if not section.keys.enforce_mutual_tls:
         return
     if "certificate" not in section.entries and "privateKeyFile" not in section.entries:
-        report.fault(section.place_of("enforceMutualTls"), "needs certificate and privateKeyFile; name both")
-    elif section.keys.ca_certificate_file is None and "caCertificateFile" not in section.broken:
+        report.add_error(section.locate_key("enforceMutualTls"), "needs certificate and privateKeyFile; name both")
+    elif section.keys.ca_certificate_file is None and "caCertificateFile" not in section.invalid_keys:
         message = "without caCertificateFile every client with a certificate from any public CA may connect"
-        report.warn(section.place_of("enforceMutualTls"), message)
+        report.warn(section.locate_key("enforceMutualTls"), message)
 
 
-def _check_ranking(section: Section[LoadBalancerKeys], report: Report) -> None:
-    """Try out a user's ranking in a separate process, because it runs the user's code."""
-    if "ranking" in section.broken or section.keys.ranking in _OUR_RANKINGS:
+def _check_ranking(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
+    """Test a user's ranking in a separate process, because it runs the user's code."""
+    if "ranking" in section.invalid_keys or section.keys.ranking in _BUILTIN_RANKINGS:
         return
-    place = section.place_of("ranking")
+    place = section.locate_key("ranking")
     # The balancer does not load rankings from the current directory, either.
-    command = [*running_code.build_command("quaestor_actors.adapters.ranking_plugin"), section.keys.ranking]
+    command = [*running_code.build_module_command("quaestor_actors.adapters.ranking_plugin"), section.keys.ranking]
     try:
         trial = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
-            timeout=_RANKING_TRIAL_S,
+            timeout=_RANKING_TEST_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        report.fault(place, f"{section.keys.ranking} takes longer than {_RANKING_TRIAL_S:g} s to import and rank")
+        report.add_error(
+            place, f"{section.keys.ranking} takes longer than {_RANKING_TEST_TIMEOUT_S:g} s to import and rank"
+        )
         return
     if trial.returncode == 0:
         return
     output = trial.stderr.decode(errors="replace").strip().splitlines()
     why = (
         output[-1]
-        if trial.returncode in {1, _NO_MODULE} and output
+        if trial.returncode in {1, _NO_MODULE_EXIT_CODE} and output
         else f"the process exited with code {trial.returncode} while it imported the ranking"
     )
-    if trial.returncode == _NO_MODULE:
+    if trial.returncode == _NO_MODULE_EXIT_CODE:
         # The balancer ranks by least_loaded until its next start.
-        report.lack(place, why)
+        report.add_missing_prerequisite(place, why)
     else:
-        report.fault(place, why)
+        report.add_error(place, why)
 
 
-def _check_agent(agent: AgentSection, report: Report, *, is_clusters: bool) -> None:
-    """Report the faults of an agent. `is_clusters`: the file is for a cluster, too, which may use the other keys."""
+def _check_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
+    """Report an agent's errors. With `is_cluster_file`, a cluster shares the file and may use the other keys."""
     section = agent.section
     if "processCount" in section.entries:
         check_port_count(agent, report)
@@ -285,57 +291,62 @@ def _check_agent(agent: AgentSection, report: Report, *, is_clusters: bool) -> N
         case "":
             return
         case "Worker":
-            if not section.keys.ports and "ports" not in section.broken:
-                report.fault(section.place_of("ports"), f"ports is missing; name the ports on which {WORKER} listens")
+            if not section.keys.ports and "ports" not in section.invalid_keys:
+                report.add_error(
+                    section.locate_key("ports"), f"ports is missing; name the ports on which {WORKER} listens"
+                )
         case "KeyValueStore":
-            check_hosts(agent, report)
+            check_etcd_hosts(agent, report)
         case _:
             message = f"has no effect here; the balancer only uses {WORKER} and {KEY_VALUE_STORE} agents"
             report.warn(agent.type_place, message)
-    used = _OF_SERVICES if agent.agent_type == KEY_VALUE_STORE else _OF_SERVICES | OF_MEMBERS
-    for key in () if is_clusters else section.entries.keys() - used:
-        why = "always checks services by gRPC" if key in _OF_PROBES else "starts no process"
-        report.warn(section.entries[key].key, f"has no effect here; the balancer {why}")
+    used = _SERVICE_KEYS if agent.agent_type == KEY_VALUE_STORE else _SERVICE_KEYS | ETCD_MEMBER_KEYS
+    for key in () if is_cluster_file else section.entries.keys() - used:
+        why = "always checks services by gRPC" if key in _PROBE_KEYS else "starts no process"
+        report.warn(section.entries[key].key_place, f"has no effect here; the balancer {why}")
 
 
 def _check_ports(
-    section: Section[LoadBalancerKeys], agents: tuple[AgentSection, ...], report: Report, others: tuple[Claim, ...]
+    section: ConfigSection[LoadBalancerKeys],
+    agents: tuple[AgentSection, ...],
+    report: ConfigReport,
+    others: tuple[PortClaim, ...],
 ) -> None:
     own = []
-    if "port" not in section.broken:
+    if "port" not in section.invalid_keys:
         keys = section.keys
-        own = [Claim(owner="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)]
+        own = [PortClaim(owner="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)]
     # With `hosts` the ports belong to those hosts.
     here = (agent for agent in agents if not agent.section.keys.hosts)
-    check_claims([*own, *others, *claims_of(here)], report=report, same_interface=on_same_host)
+    check_port_conflicts([*own, *others, *list_port_claims(here)], report=report, is_same_interface=is_same_host)
 
 
-def _service_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping[str, str]) -> AgentSpec:
+def _build_service_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping[str, str]) -> AgentSpec:
     count = len(agent.section.keys.ports)
-    return agent_spec(agent, process_count=count, environ=environ, tls=tls)
+    return build_agent_spec(agent, process_count=count, environ=environ, tls=tls)
 
 
 def load_balancer(
-    directory: Path, *, environ: Mapping[str, str], is_tolerant: bool = False, former: Configuration | None = None
+    directory: Path, *, environ: Mapping[str, str], is_tolerant: bool = False, previous: Configuration | None = None
 ) -> LoadedCluster:
     """Load a balancer that runs alone: a cluster without members, for external services.
 
     Args:
-        directory: the folder of the file.
+        directory: the directory of the file.
         environ: the environment of this process.
         is_tolerant: run the parts that can run. Something that this machine lacks for one part is then only a warning.
-        former: load this configuration, whatever is in the folder now.
+        previous: load this configuration, whatever is in the directory now.
 
     Raises:
-        ConfigError: with all faults, in file order.
+        ConfigError: with all errors, in file order.
     """
-    files = ConfigFiles(directory) if former is None else FormerFiles(former)
-    file = files.leading(LOAD_BALANCER_FILE)
-    report = Report(file=str(file), is_tolerant=is_tolerant)
-    files.warn_of_unread(file, LOAD_BALANCER_FILE, report)
+    files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
+    file = files.find_leading_file(LOAD_BALANCER_FILE)
+    report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
+    files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
     balancer = read_balancer_file(file, files, report=report, environ=environ)
-    if report.faults or balancer is None:
-        raise ConfigError(report.sorted_faults())
+    if report.errors or balancer is None:
+        raise ConfigError(report.list_sorted_errors())
     named = (agent for agent in balancer.agents if agent.agent_type == WORKER)
     warn_of_unknown_services(balancer.service_places, named, report, has_etcd=bool(balancer.stores))
     workers = (agent for agent in balancer.spec.agents if agent.agent_type == WORKER)
@@ -345,11 +356,14 @@ def load_balancer(
         static_agents=tuple(agent for agent in workers if not agent.exclude_from_registry),
         stores=tuple(store for _, store in balancer.stores),
         metrics=balancer.metrics,
-        digest=digest_of(filter(None, [files.as_written[file]])),
+        digest=compute_config_digest(filter(None, [files.raw_documents[file]])),
     )
     if not spec.static_agents and not spec.stores:
         message = f"no {WORKER} agent is registered, so only services that register themselves are balanced"
-        report.warn(Place(line=1, column=1, path="agents"), message)
+        report.warn(PlaceInFile(line=1, column=1, path="agents"), message)
     return LoadedCluster(
-        spec=spec, files=(file,), configuration=files.configuration(spec.digest), warnings=report.warning_lines()
+        spec=spec,
+        files=(file,),
+        configuration=files.build_configuration(spec.digest),
+        warnings=report.list_warning_lines(),
     )

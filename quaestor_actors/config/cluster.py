@@ -10,40 +10,46 @@ from typing import TYPE_CHECKING
 import yaml
 
 from quaestor_actors.config.actors import read_actors
-from quaestor_actors.config.agent_hosts import agents_on_hosts
-from quaestor_actors.config.agent_spec import agent_spec, with_release
+from quaestor_actors.config.agent_hosts import assign_agents_to_hosts
+from quaestor_actors.config.agent_spec import build_agent_spec, with_release
 from quaestor_actors.config.api import read_api
 from quaestor_actors.config.balancer import BalancerFile, read_balancer, read_balancer_file, warn_of_unknown_workers
-from quaestor_actors.config.checks.certificate import check_authorities, check_client_tls
+from quaestor_actors.config.checks.certificate import check_ca_file, check_client_tls
 from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
 from quaestor_actors.config.checks.job import check_job, check_job_count
 from quaestor_actors.config.checks.open_etcd import warn_of_open_etcd
-from quaestor_actors.config.checks.ports import Claim, check_claims, check_port_count, claims_of, on_this_machine
-from quaestor_actors.config.checks.probing import check_probe, warn_of_switch
+from quaestor_actors.config.checks.ports import (
+    PortClaim,
+    check_port_conflicts,
+    check_port_count,
+    list_port_claims,
+    may_be_same_interface,
+)
+from quaestor_actors.config.checks.probing import check_probe, warn_of_invalid_health_switch
 from quaestor_actors.config.checks.process import (
     check_executable,
-    check_limits,
+    check_rlimits,
     check_user,
     check_working_directory,
-    places_of_limits,
+    locate_cgroup_limit_keys,
     warn_of_windows_paths,
 )
-from quaestor_actors.config.checks.registered_host import registered_host, warn_of_loopback
+from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback
 from quaestor_actors.config.checks.supervision import check_auto_shutdown, check_supervision
-from quaestor_actors.config.digest import digest_of
+from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFiles
-from quaestor_actors.config.etcd_data import DataPlaces
-from quaestor_actors.config.files import ConfigFiles, FormerFiles
-from quaestor_actors.config.hosts import Hosts, read_hosts
-from quaestor_actors.config.includes import Included, read_includes
-from quaestor_actors.config.keys.agents import AgentSection, check_unique, read_agents
+from quaestor_actors.config.etcd_data import EtcdDataLocator
+from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
+from quaestor_actors.config.hosts import ConfiguredHosts, read_hosts
+from quaestor_actors.config.includes import IncludedFile, read_includes
+from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
 from quaestor_actors.config.keys.defaults import read_defaults
 from quaestor_actors.config.keys.entries import KeyEntry
 from quaestor_actors.config.keys.models import ClusterKeys, LoadBalancerKeys
-from quaestor_actors.config.keys.original_project import with_current_keys
-from quaestor_actors.config.keys.sections import Section, read_entries, read_section
+from quaestor_actors.config.keys.original_project import translate_original_keys
+from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.loaded import LoadedCluster
 from quaestor_actors.config.managed_etcd import EtcdAgent, read_etcd_agent, with_derived_arguments
 from quaestor_actors.config.metrics import read_metrics
@@ -51,10 +57,10 @@ from quaestor_actors.config.notify import read_notify
 from quaestor_actors.config.own_etcd import with_own_etcd
 from quaestor_actors.config.services import warn_of_unknown_services
 from quaestor_actors.config.step_digest import compute_step_digest
-from quaestor_actors.config.store import check_store_keys, store_spec, warn_of_other_stores
-from quaestor_actors.config.yaml.report import Place, Report, place_of
+from quaestor_actors.config.store import build_store_spec, check_store_keys, warn_of_other_stores
+from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
-from quaestor_actors.core.agent.known_programs import describe_risk
+from quaestor_actors.core.agent.known_programs import describe_successor_risk
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import (
@@ -74,7 +80,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.core.configuration import Configuration
 
-_USED_BY_BALANCER = frozenset(
+_BALANCER_AGENT_KEYS = frozenset(
     {
         "agentType",
         "processCount",
@@ -85,7 +91,7 @@ _USED_BY_BALANCER = frozenset(
         "excludeFromServiceRegistry",
         "clusterShutdownAction",
         "hosts",
-        # Faults of their own.
+        # These keys get errors of their own.
         "floating",
         "schedule",
     }
@@ -94,36 +100,36 @@ _USED_BY_BALANCER = frozenset(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Context:
+class _ClusterLoadContext:
     """The values that all agents of a cluster share."""
 
     cluster: str
     """The name of the cluster."""
-    hosts: Hosts
-    authorities: str | None
+    hosts: ConfiguredHosts
+    ca_file: str | None
     """Absolute path of the trusted certificates, for agents that name none."""
-    folder: Path
-    """The folder in which relative paths start."""
+    directory: Path
+    """The directory in which relative paths start."""
     links: Mapping[str, str]
-    """The links in its path, each with the folder behind it."""
+    """The symbolic links in the path of that directory, each with its target."""
     environ: Mapping[str, str]
     """The environment of this process."""
     env_files: EnvFiles
-    report: Report
+    report: ConfigReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Balancer:
+class _BuiltinBalancer:
     """The built-in balancer, and its own file."""
 
     agent: AgentSection
     file: Path
-    """The file need not exist."""
-    report: Report
-    """Takes the faults of that file."""
+    """The path of the balancer's own file, which need not exist."""
+    report: ConfigReport
+    """The report that collects the errors of the balancer's own file."""
     spec: BalancerSpec
-    stores: tuple[tuple[Place, StoreSpec], ...]
-    """The etcds in that file, each with its place."""
+    stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
+    """The etcds in the balancer's own file, each with its place in the file."""
 
 
 def load_cluster(
@@ -132,7 +138,7 @@ def load_cluster(
     environ: Mapping[str, str],
     host: str | None = None,
     is_tolerant: bool = False,
-    former: Configuration | None = None,
+    previous: Configuration | None = None,
     find_in_force: Callable[[str], Configuration | None] | None = None,
 ) -> LoadedCluster:
     """Load a cluster, and the file of its balancer if it has a `LoadBalancer` agent without an executable.
@@ -140,110 +146,114 @@ def load_cluster(
     The specification is that of one host. It leaves out agents that are pinned to other hosts.
 
     Args:
-        directory: the folder of the files.
+        directory: the directory of the files.
         environ: the environment of this process, with PATH, the cookie and the switch that turns health checks off.
         host: the name of this host, if the cluster has several; None: find it by the addresses of this machine.
         is_tolerant: run the parts that can run. Something that this machine lacks for one part is then only a warning.
-        former: load this configuration, whatever is in the folder now.
+        previous: load this configuration, whatever is in the directory now.
         find_in_force: returns the configuration in force of a cluster, for files that do not answer.
 
     Raises:
-        ConfigError: with all faults of both files, in file order.
+        ConfigError: with all errors of both files, in file order.
     """
-    files = ConfigFiles(directory) if former is None else FormerFiles(former)
-    file, folder = files.leading(CLUSTER_FILE), files.folder
-    report = Report(file=str(file), is_tolerant=is_tolerant)
-    files.warn_of_unread(file, CLUSTER_FILE, report)
-    warn_of_switch(environ, Place(), report)
-    root = files.resolved(file, report, environ=environ)
+    files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
+    file, config_directory = files.find_leading_file(CLUSTER_FILE), files.stable_directory
+    report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
+    files.warn_of_unread_files(file, CLUSTER_FILE, report)
+    warn_of_invalid_health_switch(environ, PlaceInFile(), report)
+    root = files.load_resolved_document(file, report, environ=environ)
     if root is None:
-        raise ConfigError(report.sorted_faults(), configuration=files.configuration(""))
-    root = with_current_keys(root, report, is_run=True)
-    entries = _top_entries(root, report)
-    section = _cluster_section(root, entries.get("clusterConfig"), report)
+        raise ConfigError(report.list_sorted_errors(), configuration=files.build_configuration(""))
+    root = translate_original_keys(root, report, starts_agents=True)
+    entries = _read_top_level_entries(root, report)
+    section = _read_cluster_section(root, entries.get("clusterConfig"), report)
     if find_in_force is not None and section.keys.name:
         files.find_in_force = partial(find_in_force, section.keys.name)
-    context = _Context(
+    context = _ClusterLoadContext(
         cluster=section.keys.name or "",
-        hosts=read_hosts(section, chosen=host, report=report),
-        authorities=check_authorities(section, section.keys.ca_certificate_file, folder=folder, report=report),
-        folder=folder,
+        hosts=read_hosts(section, chosen_host=host, report=report),
+        ca_file=check_ca_file(section, section.keys.ca_certificate_file, directory=config_directory, report=report),
+        directory=config_directory,
         links=files.links,
         environ=environ,
         env_files=EnvFiles(files, report),
         report=report,
     )
     included = read_includes(entries.get("include"), files, environ=environ, report=report)
-    agents = with_own_etcd(_managed_agents(entries, included, report), section, context.hosts, report)
-    agents = agents_on_hosts(agents, context.hosts, report)
+    agents = with_own_etcd(_read_all_agents(entries, included, report), section, context.hosts, report)
+    agents = assign_agents_to_hosts(agents, context.hosts, report)
     types = [agent.agent_type for agent in agents]
-    actors = read_actors(section, context.hosts, agent_types=types, folder=folder, links=files.links, report=report)
-    etcd = _etcd(agents, context)
-    balancer = _builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
+    actors = read_actors(
+        section, context.hosts, agent_types=types, directory=config_directory, links=files.links, report=report
+    )
+    etcd = _read_etcd(agents, context)
+    balancer = _read_builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
     metrics, claims_of_metrics = read_metrics(section, report)
     names = [*types, *(actor.name for actor in actors)]
-    api, claims_of_api = read_api(section, names=names, folder=folder, report=report)
+    api, claims_of_api = read_api(section, names=names, directory=config_directory, report=report)
     notify = read_notify(
         section,
         subjects=names,
-        folder=folder,
+        directory=config_directory,
         links=files.links,
         search_path=environ.get("PATH", os.defpath),
         report=report,
     )
     _check_ports(agents, etcd, balancer, context, (*claims_of_metrics, *claims_of_api))
     check_auto_shutdown(section, agents, report)
-    specs = _specs(agents, etcd, context)
-    stores = _stores(etcd, specs, balancer, context)
-    here = [agent for agent in agents if agent.is_here]
-    warn_of_loopback(here, own_host=_own_etcd_host(etcd, context.hosts), stores=stores, report=report)
-    spec = _cluster_spec(section, specs, balancer.spec if balancer and balancer.agent.is_here else None, stores)
+    specs = _build_agent_specs(agents, etcd, context)
+    stores = _build_store_specs(etcd, specs, balancer, context)
+    here = [agent for agent in agents if agent.runs_on_this_host]
+    warn_of_loopback(here, own_host=_find_own_etcd_host(etcd, context.hosts), stores=stores, report=report)
+    spec = _build_cluster_spec(
+        section, specs, balancer.spec if balancer and balancer.agent.runs_on_this_host else None, stores
+    )
     warn_of_open_etcd(spec, agents, environ, report)
-    read, reports = [file], [report]
+    read_files, reports = [file], [report]
     if balancer is not None:
-        read += [balancer.file] if files.has(balancer.file) else []
+        read_files += [balancer.file] if files.has_file(balancer.file) else []
         reports.append(balancer.report)
     spec = replace(
-        _on_hosts(spec, section, context),
+        _with_host_settings(spec, section, context),
         metrics=metrics,
         api=api,
         notify=notify,
-        digest=_digest(files, [*read, *(each.file for each in included)]),
+        digest=_compute_files_digest(files, [*read_files, *(each.file for each in included)]),
         actors=actors,
     )
-    configuration = files.configuration(spec.digest)
-    if faults := [fault for each in reports for fault in each.sorted_faults()]:
-        lacking = replace(spec, lacks=tuple(fault.message for fault in faults))
-        raise ConfigError(tuple(faults), lacking, configuration)
+    configuration = files.build_configuration(spec.digest)
+    if errors := [error for each in reports for error in each.list_sorted_errors()]:
+        incomplete_spec = replace(spec, lacks=tuple(error.message for error in errors))
+        raise ConfigError(tuple(errors), incomplete_spec, configuration)
     return LoadedCluster(
         spec=spec,
-        files=tuple(read),
+        files=tuple(read_files),
         configuration=configuration,
-        warnings=tuple(line for each in reports for line in each.warning_lines()),
-        included=tuple(each.file for each in included),
+        warnings=tuple(line for each in reports for line in each.list_warning_lines()),
+        included_files=tuple(each.file for each in included),
     )
 
 
-def _digest(files: ConfigFiles, read: list[Path]) -> str:
+def _compute_files_digest(files: ConfigFiles, read_files: list[Path]) -> str:
     """Return the digest of the files as they are written: the values of their variables may differ between hosts."""
-    root, *others = (files.as_written[file] for file in read)
-    # Its faults are in the report already.
-    leading = None if root is None else with_current_keys(root, Report(file=""), is_run=True)
-    return digest_of(filter(None, (leading, *others)))
+    root, *others = (files.raw_documents[file] for file in read_files)
+    # The errors of this file are in the report already.
+    leading = None if root is None else translate_original_keys(root, ConfigReport(file=""), starts_agents=True)
+    return compute_config_digest(filter(None, (leading, *others)))
 
 
-def _etcd(agents: tuple[AgentSection, ...], context: _Context) -> EtcdAgent | None:
+def _read_etcd(agents: tuple[AgentSection, ...], context: _ClusterLoadContext) -> EtcdAgent | None:
     agent = next((agent for agent in agents if agent.agent_type == KEY_VALUE_STORE), None)
     if agent is None:
         return None
-    places = DataPlaces(cluster=context.cluster, directory=context.folder, environ=context.environ)
-    return read_etcd_agent(agent, places, context.report, own=context.hosts.own)
+    places = EtcdDataLocator(cluster=context.cluster, directory=context.directory, environ=context.environ)
+    return read_etcd_agent(agent, places, context.report, own=context.hosts.own_host)
 
 
-def _builtin_balancer(
-    agents: tuple[AgentSection, ...], config: KeyEntry | None, files: ConfigFiles, context: _Context
-) -> _Balancer | None:
-    """Return the built-in balancer of a cluster; report its faults. None: there is none.
+def _read_builtin_balancer(
+    agents: tuple[AgentSection, ...], config: KeyEntry | None, files: ConfigFiles, context: _ClusterLoadContext
+) -> _BuiltinBalancer | None:
+    """Return the built-in balancer of a cluster, or None if it has none. Report its errors.
 
     Args:
         agents: all agents of the cluster.
@@ -254,23 +264,23 @@ def _builtin_balancer(
     agent = next((agent for agent in agents if agent.is_builtin_balancer), None)
     if agent is None:
         return None
-    file = files.second(LOAD_BALANCER_FILE)
-    report = Report(file=str(file), is_tolerant=context.report.is_tolerant)
-    files.warn_of_unread(file, LOAD_BALANCER_FILE, report)
-    contents = _balancer_file(file, files, config, agents, context, report)
-    _check_builtin(agent, contents, context.report)
-    spec = _balancer_spec(agent, contents, context.authorities)
+    file = files.find_second_file(LOAD_BALANCER_FILE)
+    report = ConfigReport(file=str(file), is_tolerant=context.report.is_tolerant)
+    files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
+    contents = _read_balancer_config(file, files, config, agents, context, report)
+    _check_builtin_balancer(agent, contents, context.report)
+    spec = _build_balancer_spec(agent, contents, context.ca_file)
     stores = () if contents is None else contents.stores
-    return _Balancer(agent=agent, file=file, report=report, spec=spec, stores=stores)
+    return _BuiltinBalancer(agent=agent, file=file, report=report, spec=spec, stores=stores)
 
 
-def _balancer_file(
+def _read_balancer_config(
     file: Path,
     files: ConfigFiles,
     config: KeyEntry | None,
     agents: tuple[AgentSection, ...],
-    context: _Context,
-    report: Report,
+    context: _ClusterLoadContext,
+    report: ConfigReport,
 ) -> BalancerFile | None:
     """Read the balancer's own file; without one, read `loadBalancerConfig` in the cluster's file.
 
@@ -280,17 +290,17 @@ def _balancer_file(
         config: `loadBalancerConfig` in the cluster's file.
         agents: all agents of the cluster.
         context: the values that all agents share.
-        report: takes the faults of the balancer's own file.
+        report: collects the errors of the balancer's own file.
     """
-    if files.has(file):
+    if files.has_file(file):
         read = read_balancer_file(file, files, report=report, environ=context.environ)
-        warn_of_unknown_workers(read, claims_of(agents), report)
+        warn_of_unknown_workers(read, list_port_claims(agents), report)
         if config is not None:
-            context.report.warn(config.key, f"has no effect beside {file.name}; remove one of them")
+            context.report.warn(config.key_place, f"has no effect beside {file.name}; remove one of them")
     elif config is not None:
         report = context.report
-        section = read_section(config.node, LoadBalancerKeys, report=report, place=config.value)
-        read = read_balancer(section, agents=(), folder=context.folder, report=report, environ=context.environ)
+        section = read_section(config.node, LoadBalancerKeys, report=report, place=config.value_place)
+        read = read_balancer(section, agents=(), directory=context.directory, report=report, environ=context.environ)
     else:
         return None
     if read is None:
@@ -302,88 +312,90 @@ def _balancer_file(
     return read
 
 
-def _top_entries(root: yaml.Node, report: Report) -> dict[str, KeyEntry]:
+def _read_top_level_entries(root: yaml.Node, report: ConfigReport) -> dict[str, KeyEntry]:
     known = ("clusterConfig", "agents", "agentDefaults", "include", "loadBalancerConfig")
     entries = read_entries(root, known, report=report, path="")
     entries = {key: entry for key, entry in entries.items() if not is_null(entry.node)}
-    # One fault is enough for a misspelt key, and for a root that is not a mapping.
-    if isinstance(root, yaml.MappingNode) and {"agents", "include"}.isdisjoint({*entries, *report.misspelt}):
-        report.fault(place_of(root, "agents"), "missing; list the agents of the cluster, or write [] for none")
+    # One error is enough for a misspelt key, and for a root that is not a mapping.
+    if isinstance(root, yaml.MappingNode) and {"agents", "include"}.isdisjoint({*entries, *report.misspelt_paths}):
+        report.add_error(locate_node(root, "agents"), "missing; list the agents of the cluster, or write [] for none")
     return entries
 
 
-def _managed_agents(
-    entries: Mapping[str, KeyEntry], included: tuple[Included, ...], report: Report
+def _read_all_agents(
+    entries: Mapping[str, KeyEntry], included_files: tuple[IncludedFile, ...], report: ConfigReport
 ) -> tuple[AgentSection, ...]:
     defaults = read_defaults(entries.get("agentDefaults"), report)
     agents = read_agents(entries.get("agents"), report, defaults)
-    for each in included:
-        agents += read_agents(each.agents, report.about(str(each.file)), defaults)
-    check_unique(agents, report)
+    for each in included_files:
+        agents += read_agents(each.agents, report.with_file(str(each.file)), defaults)
+    check_unique_agent_types(agents, report)
     check_job_count(agents, report)
     return agents
 
 
-def _cluster_section(root: yaml.Node, entry: KeyEntry | None, report: Report) -> Section[ClusterKeys]:
-    place = place_of(root, "clusterConfig") if entry is None else entry.value
+def _read_cluster_section(root: yaml.Node, entry: KeyEntry | None, report: ConfigReport) -> ConfigSection[ClusterKeys]:
+    place = locate_node(root, "clusterConfig") if entry is None else entry.value_place
     node = None if entry is None else entry.node
     section = read_section(node, ClusterKeys, report=report, place=place)
     is_readable = isinstance(root, yaml.MappingNode) and (node is None or isinstance(node, yaml.MappingNode))
-    is_known = "clusterConfig" not in report.misspelt and "name" not in section.broken
+    is_known = "clusterConfig" not in report.misspelt_paths and "name" not in section.invalid_keys
     if is_readable and is_known and "name" not in section.entries:
-        report.fault(place.named("clusterConfig.name"), "missing; give the cluster a name")
+        report.add_error(place.with_path("clusterConfig.name"), "missing; give the cluster a name")
     return section
 
 
-def _check_builtin(agent: AgentSection, file: BalancerFile | None, report: Report) -> None:
+def _check_builtin_balancer(agent: AgentSection, file: BalancerFile | None, report: ConfigReport) -> None:
     section = agent.section
     if section.keys.process_count != 1:
-        report.fault(section.place_of("processCount"), "the built-in LoadBalancer is exactly 1 process; remove this")
+        report.add_error(
+            section.locate_key("processCount"), "the built-in LoadBalancer is exactly 1 process; remove this"
+        )
     elif len(section.keys.ports) > 1:
-        report.fault(section.place_of("ports"), "the built-in LoadBalancer has one port; remove the others")
-    elif section.keys.ports and file is not None and _contradicts(section.keys.ports[0], file):
-        report.fault(
-            section.entries["ports"].item(0),
+        report.add_error(section.locate_key("ports"), "the built-in LoadBalancer has one port; remove the others")
+    elif section.keys.ports and file is not None and _contradicts_file_port(section.keys.ports[0], file):
+        report.add_error(
+            section.entries["ports"].locate_item(0),
             f"port {section.keys.ports[0]} contradicts port {file.spec.port} in {LOAD_BALANCER_FILE}; remove one",
         )
-    unused = section.keys.changed_keys() - _USED_BY_BALANCER
+    unused = section.keys.find_non_default_keys() - _BALANCER_AGENT_KEYS
     if section.keys.service_names == (BALANCER_SERVICE,):
         unused -= {"serviceNames"}
     for key in unused:
-        report.warn(section.entries[key].key, "has no effect on the built-in LoadBalancer")
+        report.warn(section.entries[key].key_place, "has no effect on the built-in LoadBalancer")
 
 
-def _contradicts(port: int, file: BalancerFile) -> bool:
-    return "port" in file.given and "port" not in file.broken and port != file.spec.port
+def _contradicts_file_port(port: int, file: BalancerFile) -> bool:
+    return "port" in file.given_keys and "port" not in file.invalid_keys and port != file.spec.port
 
 
-def _balancer_spec(agent: AgentSection, file: BalancerFile | None, authorities: str | None) -> BalancerSpec:
+def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file: str | None) -> BalancerSpec:
     """Return the balancer's specification, from its own file, else from the agent, else from the defaults."""
     keys = agent.section.keys
-    spec, given = (BalancerSpec(), frozenset[str]()) if file is None else (file.spec, file.given)
+    spec, given = (BalancerSpec(), frozenset[str]()) if file is None else (file.spec, file.given_keys)
     if "port" not in given and keys.ports:
         spec = replace(spec, port=keys.ports[0])
     if "hostName" not in given:
         spec = replace(spec, host_name=keys.host_name)
-    return replace(spec, ca_certificate_file=spec.ca_certificate_file or authorities)
+    return replace(spec, ca_certificate_file=spec.ca_certificate_file or ca_file)
 
 
-def _own_etcd_host(etcd: EtcdAgent | None, hosts: Hosts) -> str | None:
+def _find_own_etcd_host(etcd: EtcdAgent | None, hosts: ConfiguredHosts) -> str | None:
     """Return this machine's name in the list of etcd's hosts; None: there is none, or `clusterConfig` has hosts."""
-    return None if hosts.is_given or etcd is None or not etcd.has_hosts else etcd.host_name
+    return None if hosts.is_given or etcd is None or not etcd.has_multiple_hosts else etcd.host_name
 
 
 def _check_ports(
     agents: tuple[AgentSection, ...],
     etcd: EtcdAgent | None,
-    balancer: _Balancer | None,
-    context: _Context,
-    others: tuple[Claim, ...],
+    balancer: _BuiltinBalancer | None,
+    context: _ClusterLoadContext,
+    others: tuple[PortClaim, ...],
 ) -> None:
     claims = [*others]
     if balancer is not None:
         claims.append(
-            Claim(
+            PortClaim(
                 owner="the load balancer",
                 host_name=balancer.spec.host_name,
                 port=balancer.spec.port,
@@ -394,14 +406,18 @@ def _check_ports(
     claims += context.hosts.claims
     for agent in agents:
         if etcd is not None and agent is etcd.agent:
-            claims += etcd.claims()
+            claims += etcd.list_port_claims()
         elif not agent.is_builtin_balancer:
             check_port_count(agent, context.report)
-            claims += claims_of([agent], host_name=registered_host(agent, _own_etcd_host(etcd, context.hosts)))
-    check_claims(claims, report=context.report, same_interface=on_this_machine)
+            claims += list_port_claims(
+                [agent], host_name=choose_registered_host(agent, _find_own_etcd_host(etcd, context.hosts))
+            )
+    check_port_conflicts(claims, report=context.report, is_same_interface=may_be_same_interface)
 
 
-def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _Context) -> tuple[AgentSpec, ...]:
+def _build_agent_specs(
+    agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _ClusterLoadContext
+) -> tuple[AgentSpec, ...]:
     depends_on = check_dependencies(agents, context.report, hosts=context.hosts.names)
     one_off = {name for targets in depends_on.values() for name, until in targets if until is Condition.COMPLETED}
     specs = []
@@ -413,13 +429,13 @@ def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _C
             check_supervision(agent, context.report)
             check_probe(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
-        if agent.is_here or agent.agent_type == KEY_VALUE_STORE:
-            spec = _spec(
+        if agent.runs_on_this_host or agent.agent_type == KEY_VALUE_STORE:
+            spec = _check_and_build_agent_spec(
                 agent, etcd, depends_on.get(agent.agent_type, ()), context, is_one_off=agent.agent_type in one_off
             )
-            if agent.floating is not None and agent.agent_type in one_off:
+            if agent.floating_spec is not None and agent.agent_type in one_off:
                 digest = compute_step_digest(
-                    agent.section.keys, spec, cluster=context.cluster, directory=context.folder
+                    agent.section.keys, spec, cluster=context.cluster, directory=context.directory
                 )
                 # Each host has the member: it runs there, or takes the result of another host.
                 spec = replace(spec, step_digest=digest, numbers=(1,))
@@ -427,91 +443,97 @@ def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _C
     return tuple(specs)
 
 
-def _spec(
+def _check_and_build_agent_spec(
     agent: AgentSection,
     etcd: EtcdAgent | None,
     depends_on: tuple[tuple[str, Condition], ...],
-    context: _Context,
+    context: _ClusterLoadContext,
     *,
     is_one_off: bool,
 ) -> AgentSpec:
     """Return the specification of an agent; report everything that this machine lacks for it."""
-    report, environ, folder = context.report, context.environ, context.folder
+    report, environ, directory = context.report, context.environ, context.directory
     count = agent.section.keys.process_count
     if agent.is_builtin_balancer:
         # The balancer never completes. As a significant agent it would block `autoShutdown` for ever.
-        return replace(agent_spec(agent, process_count=count, environ=environ), significant=False)
-    tls = check_client_tls(agent, authorities=context.authorities, folder=folder, report=report)
+        return replace(build_agent_spec(agent, process_count=count, environ=environ), significant=False)
+    tls = check_client_tls(agent, default_ca_file=context.ca_file, directory=directory, report=report)
     if etcd is not None and agent.has_cookie_tls:
         tls = etcd.cookie_tls
-    if not agent.is_here:
-        return agent_spec(agent, process_count=count, environ=environ, tls=tls)
+    if not agent.runs_on_this_host:
+        return build_agent_spec(agent, process_count=count, environ=environ, tls=tls)
     check_user(agent, report)
-    check_limits(agent, report)
+    check_rlimits(agent, report)
     warn_of_windows_paths(agent, report)
-    spec = agent_spec(
+    spec = build_agent_spec(
         agent,
         process_count=count,
         environ=environ,
-        executable=check_executable(agent, folder=folder, links=context.links, environ=environ, report=report),
-        working_directory=check_working_directory(agent, folder=folder, links=context.links, report=report),
+        executable=check_executable(agent, directory=directory, links=context.links, environ=environ, report=report),
+        working_directory=check_working_directory(agent, directory=directory, links=context.links, report=report),
         depends_on=depends_on,
         tls=tls,
     )
-    secrets = context.env_files.secrets_of(agent)
+    secrets = context.env_files.read_agent_secrets(agent)
     spec = replace(
         spec,
-        host_name=registered_host(agent, _own_etcd_host(etcd, context.hosts)),
+        host_name=choose_registered_host(agent, _find_own_etcd_host(etcd, context.hosts)),
         secrets=secrets.variables,
         missing_env_file=secrets.missing_file,
-        limit_places=places_of_limits(agent, report),
+        limit_places=locate_cgroup_limit_keys(agent, report),
     )
-    spec = with_release(spec, folder, context.links, is_one_off=is_one_off)
-    if (risk := describe_risk(spec)) is not None:
-        report.warn(agent.section.place_of("executablePath"), "; ".join(risk))
+    spec = with_release(spec, directory, context.links, is_one_off=is_one_off)
+    if (risk := describe_successor_risk(spec)) is not None:
+        report.warn(agent.section.locate_key("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
         spec = with_derived_arguments(etcd, spec, cluster=context.cluster, report=report)
-        check_etcd_certificates(spec, agent.section.place_of("commandLineArguments"), report)
+        check_etcd_certificates(spec, agent.section.locate_key("commandLineArguments"), report)
     return spec
 
 
-def _stores(
+def _build_store_specs(
     etcd: EtcdAgent | None,
     specs: tuple[AgentSpec, ...],
-    balancer: _Balancer | None,
-    context: _Context,
+    balancer: _BuiltinBalancer | None,
+    context: _ClusterLoadContext,
 ) -> tuple[StoreSpec, ...]:
     """Return the cluster's own store, else the stores of the balancer's file."""
     if etcd is None:
         return () if balancer is None else tuple(store for _, store in balancer.stores)
     tls = next(spec.tls for spec in specs if spec.agent_type == KEY_VALUE_STORE)
-    own = store_spec(
-        etcd.agent, etcd.addresses, tls=tls, folder=context.folder, environ=context.environ, report=context.report
+    own = build_store_spec(
+        etcd.agent, etcd.addresses, tls=tls, directory=context.directory, environ=context.environ, report=context.report
     )
     if balancer is not None:
-        warn_of_other_stores(balancer.stores, used=[own], file_of_used=CLUSTER_FILE, report=balancer.report)
+        warn_of_other_stores(balancer.stores, used_stores=[own], used_stores_file=CLUSTER_FILE, report=balancer.report)
     return (own,)
 
 
-def _on_hosts(spec: ClusterSpec, section: Section[ClusterKeys], context: _Context) -> ClusterSpec:
+def _with_host_settings(
+    spec: ClusterSpec, section: ConfigSection[ClusterKeys], context: _ClusterLoadContext
+) -> ClusterSpec:
     """Add the hosts, networks and cookie to the specification; report a cookie that is missing or unusable."""
     hosts = context.hosts
     if not hosts.is_given:
         return spec
     cookie_file = check_cookie_file(
-        section, is_needed=len(hosts.specs) > 1, folder=context.folder, environ=context.environ, report=context.report
+        section,
+        is_needed=len(hosts.specs) > 1,
+        directory=context.directory,
+        environ=context.environ,
+        report=context.report,
     )
     return replace(
         spec,
         hosts=hosts.specs,
-        host="" if hosts.own is None else hosts.own.name,
+        host="" if hosts.own_host is None else hosts.own_host.name,
         allowed_networks=tuple(dict.fromkeys(section.keys.allowed_networks)),
         cookie_file=cookie_file,
     )
 
 
-def _cluster_spec(
-    section: Section[ClusterKeys],
+def _build_cluster_spec(
+    section: ConfigSection[ClusterKeys],
     agents: tuple[AgentSpec, ...],
     balancer: BalancerSpec | None,
     stores: tuple[StoreSpec, ...],

@@ -8,78 +8,84 @@ from typing import Final
 
 import yaml
 
-from quaestor_actors.config.yaml.document import document_of
-from quaestor_actors.config.yaml.report import Report
-from quaestor_actors.config.yaml.text import LINE_BREAK, decoded
+from quaestor_actors.config.yaml.document import parse_document
+from quaestor_actors.config.yaml.report import ConfigReport
+from quaestor_actors.config.yaml.text import LINE_BREAK, decode_yaml_file
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.secrets.configuration_masking import MASK, is_secret, masked
+from quaestor_actors.core.secrets.configuration_masking import MASK, is_secret, mask_secrets
 
-_CONTEXT: Final = 3
-"""Unchanged lines around a change, as in `diff -u`."""
+_CONTEXT_LINES: Final = 3
+"""The number of unchanged lines around a change, as in `diff -u`."""
 
 
-def difference(old: Configuration, new: Configuration) -> tuple[str, ...]:
+def diff_configurations(old: Configuration, new: Configuration) -> tuple[str, ...]:
     """Return the lines of a unified diff; none if the files have the same lines.
 
-    Files are compared by name, as a configuration may have moved to another folder.
+    Files are compared by name, as a configuration may have moved to another directory.
     """
-    before, after = old.by_name, new.by_name
+    before, after = old.paths_by_name, new.paths_by_name
     found: list[str] = []
     for name in dict.fromkeys((*before, *after)):
         one, other = old.files.get(before.get(name, ""), b""), new.files.get(after.get(name, ""), b"")
-        if hunks := list(_hunks(*_lines(one), *_lines(other))):
+        if hunks := list(_format_hunks(*_split_and_mask_lines(one), *_split_and_mask_lines(other))):
             found += [f"--- {before.get(name, '/dev/null')}", f"+++ {after.get(name, '/dev/null')}", *hunks]
     return tuple(found)
 
 
-def _hunks(old: Sequence[str], old_shown: Sequence[str], new: Sequence[str], new_shown: Sequence[str]) -> Iterator[str]:
+def _format_hunks(
+    old: Sequence[str], old_masked: Sequence[str], new: Sequence[str], new_masked: Sequence[str]
+) -> Iterator[str]:
     # The original lines are compared, so a changed secret is a change, too.
-    for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT):
+    for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):
         _, old_start, _, new_start, _ = group[0]
         _, _, old_end, _, new_end = group[-1]
-        yield f"@@ -{_range(old_start, old_end)} +{_range(new_start, new_end)} @@"
+        yield f"@@ -{_format_range(old_start, old_end)} +{_format_range(new_start, new_end)} @@"
         for kind, start, end, other_start, other_end in group:
             if kind == "equal":
-                yield from (f" {line}" for line in old_shown[start:end])
+                yield from (f" {line}" for line in old_masked[start:end])
                 continue
-            yield from (f"-{line}" for line in old_shown[start:end])
-            yield from (f"+{line}" for line in new_shown[other_start:other_end])
+            yield from (f"-{line}" for line in old_masked[start:end])
+            yield from (f"+{line}" for line in new_masked[other_start:other_end])
 
 
-def _range(start: int, end: int) -> str:
+def _format_range(start: int, end: int) -> str:
     # An empty range begins at the line before it.
     return f"{start + (end > start)},{end - start}"
 
 
-def _lines(content: bytes) -> tuple[list[str], list[str]]:
-    """Return the lines of a file, and the same lines with masks."""
-    text = decoded(content, Report(file=""))
+def _split_and_mask_lines(content: bytes) -> tuple[list[str], list[str]]:
+    """Return the lines of a file, and the same lines with their secrets masked."""
+    text = decode_yaml_file(content, ConfigReport(file=""))
     if text is None or not text.text:
         return [], []
     lines = LINE_BREAK.split(text.text.removesuffix("\n").removesuffix("\r"))
-    shown = list(lines)
-    root = document_of(content, Report(file=""))
+    masked_lines = list(lines)
+    root = parse_document(content, ConfigReport(file=""))
     # From the end, so that the places before stay valid.
-    places = {} if root is None else {(node.start_mark.line, node.start_mark.column): node for node in _secrets(root)}
+    places = (
+        {}
+        if root is None
+        else {(node.start_mark.line, node.start_mark.column): node for node in _find_secret_nodes(root)}
+    )
     for _, node in sorted(places.items(), reverse=True, key=lambda place: place[0]):
-        _mask(shown, node)
-    return lines, [masked(line) for line in shown]
+        _mask_value(masked_lines, node)
+    return lines, [mask_secrets(line) for line in masked_lines]
 
 
-def _secrets(node: yaml.Node, *, is_inside: bool = False) -> Iterator[yaml.Node]:
+def _find_secret_nodes(node: yaml.Node, *, is_under_secret_key: bool = False) -> Iterator[yaml.Node]:
     """Yield the values that have the name of a secret, and texts of several lines with a secret inside."""
     if isinstance(node, yaml.MappingNode):
         for key, value in node.value:
             is_named = isinstance(key, yaml.ScalarNode) and is_secret(key.value)
-            yield from _secrets(value, is_inside=is_inside or is_named)
+            yield from _find_secret_nodes(value, is_under_secret_key=is_under_secret_key or is_named)
     elif isinstance(node, yaml.SequenceNode):
         for item in node.value:
-            yield from _secrets(item, is_inside=is_inside)
-    elif is_inside or (node.end_mark.line > node.start_mark.line and masked(node.value) != node.value):
+            yield from _find_secret_nodes(item, is_under_secret_key=is_under_secret_key)
+    elif is_under_secret_key or (node.end_mark.line > node.start_mark.line and mask_secrets(node.value) != node.value):
         yield node
 
 
-def _mask(lines: list[str], node: yaml.Node) -> None:
+def _mask_value(lines: list[str], node: yaml.Node) -> None:
     """Put a mask over a value. The number of lines stays the same."""
     start, end = node.start_mark, node.end_mark
     if start.line == end.line:

@@ -4,30 +4,36 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quaestor_actors.config.checks.ports import Claim
+from quaestor_actors.config.checks.ports import PortClaim
 from quaestor_actors.config.keys.models import DnsKeys, LoadBalancerKeys, XdsKeys
-from quaestor_actors.config.keys.sections import Section
-from quaestor_actors.config.server import read_server
+from quaestor_actors.config.keys.sections import ConfigSection
+from quaestor_actors.config.server import read_server_section
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
 
 if TYPE_CHECKING:
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def read_xds(section: Section[LoadBalancerKeys], report: Report) -> tuple[XdsSpec | None, tuple[Claim, ...]]:
-    """Return the port of the control plane and the claim on it; report its faults."""
-    inner = read_server(section, "xds", XdsKeys, report, port=18000, package="xds-protos")
+def read_xds(
+    section: ConfigSection[LoadBalancerKeys], report: ConfigReport
+) -> tuple[XdsSpec | None, tuple[PortClaim, ...]]:
+    """Return the port of the control plane and the claim on it; report its errors."""
+    inner = read_server_section(section, "xds", XdsKeys, report, port=18000, package="xds-protos")
     if inner is None or inner.keys.port is None:
         return None, ()
-    claim = Claim(owner="xds", host_name=section.keys.host_name, port=inner.keys.port, place=inner.place_of("port"))
+    claim = PortClaim(
+        owner="xds", host_name=section.keys.host_name, port=inner.keys.port, place=inner.locate_key("port")
+    )
     return XdsSpec(port=inner.keys.port), (claim,)
 
 
-def read_dns(section: Section[LoadBalancerKeys], report: Report) -> tuple[DnsSpec | None, tuple[Claim, ...]]:
-    """Return the address of the DNS server and the claim on its port; report its faults."""
-    inner = read_server(section, "dns", DnsKeys, report, port=5353, package="dnspython")
+def read_dns(
+    section: ConfigSection[LoadBalancerKeys], report: ConfigReport
+) -> tuple[DnsSpec | None, tuple[PortClaim, ...]]:
+    """Return the address of the DNS server and the claim on its port; report its errors."""
+    inner = read_server_section(section, "dns", DnsKeys, report, port=5353, package="dnspython")
     if inner is None or inner.keys.port is None:
         return None, ()
     keys = inner.keys
-    claim = Claim(owner="dns", host_name=keys.host, port=inner.keys.port, place=inner.place_of("port"))
+    claim = PortClaim(owner="dns", host_name=keys.host, port=inner.keys.port, place=inner.locate_key("port"))
     return DnsSpec(port=inner.keys.port, host=keys.host, domain=keys.domain), (claim,)

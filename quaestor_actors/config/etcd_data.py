@@ -10,84 +10,92 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.etcd.flags import STARTED_FILE, flag_of, flags_of
+from quaestor_actors.core.etcd.flags import STARTED_FILE, convert_variable_to_flag, parse_flags
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import current_folder
-from quaestor_actors.util.paths import absolute, is_folder, require_answer
+from quaestor_actors.util.directory_names import find_current_directory
+from quaestor_actors.util.paths import is_directory, make_absolute, require_responsive
 
 if TYPE_CHECKING:
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DataPlaces:
-    """The values on which the place of etcd's data depends."""
+class EtcdDataLocator:
+    """Finds the data directory of etcd, and holds the values on which that directory depends."""
 
     cluster: str
     directory: Path
-    """Relative paths start here."""
+    """The directory in which relative paths start."""
     environ: Mapping[str, str]
 
-    def locate(self, agent: AgentSection, port: int) -> Path | None:
+    def find_data_directory(self, agent: AgentSection, port: int) -> Path | None:
         """Return the data directory of an etcd with derived arguments; None: this user has no home for the default.
 
         The default is not among the files of a run, because the data must survive a reboot.
         """
         if (given := agent.section.keys.data_directory) is not None:
-            return Path(absolute(self.directory / given))
-        state = _state_directory(self.environ)
+            return Path(make_absolute(self.directory / given))
+        state = _find_state_directory(self.environ)
         return None if state is None else state / "quaestor" / self.cluster / f"etcd-{port}"
 
 
-def means_derived_data(agent: AgentSection, places: DataPlaces, port: int) -> bool:
+def implies_derived_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
     """Return whether an agent with `executablePath` and without `hosts` names only the program of the cluster's etcd.
 
     Such an agent is started as it is written. But without a place for its data, etcd would begin empty in the current
     directory. Unless it has done so before, `dataDirectory` or the data in the default one show what is meant.
     """
     section, keys = agent.section, agent.section.keys
-    if keys.process_count != 1 or section.broken & {"commandLineArguments", "environmentVariables"} or keys.env_file:
+    if (
+        keys.process_count != 1
+        or section.invalid_keys & {"commandLineArguments", "environmentVariables"}
+        or keys.env_file
+    ):
         return False
-    variables = {flag: value for name, value in keys.environment_variables.items() if (flag := flag_of(name))}
-    flags = variables | flags_of(shlex.split(keys.command_line_arguments))
-    if flags.keys() & {"data-dir", "config-file"} or "ETCD_DATA_DIR" in places.environ:
+    variables = {
+        flag: value for name, value in keys.environment_variables.items() if (flag := convert_variable_to_flag(name))
+    }
+    flags = variables | parse_flags(shlex.split(keys.command_line_arguments))
+    if flags.keys() & {"data-dir", "config-file"} or "ETCD_DATA_DIR" in locator.environ:
         return False
-    starts = (places.directory / (keys.working_directory or ""), current_folder())
+    starts = (locator.directory / (keys.working_directory or ""), find_current_directory())
     if any(_has_data(start / f"{flags.get('name', 'default')}.etcd") for start in starts):
         return False
-    path = places.locate(agent, port)
+    path = locator.find_data_directory(agent, port)
     return keys.data_directory is not None or (path is not None and _has_data(path))
 
 
-def check_data_directory(agent: AgentSection, places: DataPlaces, port: int, report: Report) -> str:
+def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int, report: ConfigReport) -> str:
     """Return the absolute path of the data; report a directory that etcd cannot use, and data that it leaves behind."""
     section, keys = agent.section, agent.section.keys
     is_default = keys.data_directory is None
-    if is_default and keys.user is not None and not section.broken & {"user", "dataDirectory"}:
-        report.fault(section.place_of("user"), f"needs dataDirectory, a directory that the user {keys.user} can write")
-    place = agent.type_place if is_default else section.place_of("dataDirectory")
-    if (path := places.locate(agent, port)) is None:
-        report.fault(place, "needs dataDirectory, as this user has no home directory")
+    if is_default and keys.user is not None and not section.invalid_keys & {"user", "dataDirectory"}:
+        report.add_error(
+            section.locate_key("user"), f"needs dataDirectory, a directory that the user {keys.user} can write"
+        )
+    place = agent.type_place if is_default else section.locate_key("dataDirectory")
+    if (path := locator.find_data_directory(agent, port)) is None:
+        report.add_error(place, "needs dataDirectory, as this user has no home directory")
         return ""
     if keys.user is None:
         _check_writable(path, place=place, report=report)
     if keys.process_count and not _has_data(path):
-        if (other := _find_other_data(places)) is not None:
+        if (other := _find_other_data(locator)) is not None:
             report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
         elif len(keys.hosts) <= 1 and _exists(path / STARTED_FILE) and not _exists(path / "member"):
             report.warn(place, f"the data in {path} is gone, so etcd starts empty; `quaestor restore` loads a backup")
     return str(path)
 
 
-def _find_other_data(places: DataPlaces) -> Path | None:
+def _find_other_data(locator: EtcdDataLocator) -> Path | None:
     """Return a default directory with data: that of another port, or of an etcd that was started as written."""
-    found = [places.directory / "default.etcd"]
-    if (state := _state_directory(places.environ)) is not None:
+    found = [locator.directory / "default.etcd"]
+    if (state := _find_state_directory(locator.environ)) is not None:
         with suppress(OSError):
-            parent = state / "quaestor" / places.cluster
-            found += bounded.read(str(parent), lambda: sorted(parent.glob("etcd-*")))
+            parent = state / "quaestor" / locator.cluster
+            found += bounded.read_with_timeout(str(parent), lambda: sorted(parent.glob("etcd-*")))
     return next(filter(_has_data, found), None)
 
 
@@ -97,13 +105,13 @@ def _has_data(directory: Path) -> bool:
 
 def _exists(path: Path) -> bool:
     try:
-        return bounded.read(str(path), os.path.exists, str(path))
+        return bounded.read_with_timeout(str(path), os.path.exists, str(path))
     except UnresponsiveError:
         return False
 
 
-def _state_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return the folder for this user's lasting data; None: the user has no home directory, as in some containers."""
+def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
+    """Return the directory for this user's persistent data; None if the user has no home, as in some containers."""
     if os.geteuid() == 0:
         return Path("/var/lib")
     if state := environ.get("XDG_STATE_HOME"):
@@ -114,17 +122,19 @@ def _state_directory(environ: Mapping[str, str]) -> Path | None:
         return None
 
 
-def _check_writable(path: Path, *, place: Place, report: Report) -> None:
-    """Report a path that is not a folder, or that this user can neither write nor create."""
+def _check_writable(path: Path, *, place: PlaceInFile, report: ConfigReport) -> None:
+    """Report a path that is not a directory, or that this user can neither write nor create."""
     try:
-        require_answer(path)
+        require_responsive(path)
     except UnresponsiveError as error:
-        report.lack(place, str(error))
+        report.add_missing_prerequisite(place, str(error))
         return
-    # os.path.lexists, because Path.exists raises if a folder may not be entered.
+    # os.path.lexists, because Path.exists raises if a directory may not be entered.
     nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
-    if not is_folder(nearest):
-        report.lack(place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory")
+    if not is_directory(nearest):
+        report.add_missing_prerequisite(
+            place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory"
+        )
     elif not os.access(nearest, os.W_OK | os.X_OK):
         message = f"this user cannot write {nearest}, and etcd needs {path}; name another dataDirectory"
-        report.lack(place, message)
+        report.add_missing_prerequisite(place, message)

@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadedCluster:
-    """A configuration without faults."""
+    """A configuration that was loaded without errors."""
 
     spec: ClusterSpec
     files: tuple[Path, ...]
     """The files that were read, the leading one first."""
     configuration: Configuration
-    """Their content, for the history."""
+    """The content of the files, for the history."""
     warnings: tuple[str, ...] = ()
     """The warnings in file order; each starts with `file:line:column: path: `."""
-    included: tuple[Path, ...] = ()
+    included_files: tuple[Path, ...] = ()
     """The files that `include` has added."""

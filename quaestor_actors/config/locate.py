@@ -1,4 +1,4 @@
-"""Finds the configuration files: in the folder that the user names, else the current one, else the installed defaults.
+"""Finds the configuration files: in the named directory, else in the current one, else the installed defaults.
 
 A file name may be in any case, and end in `.yaml`. Files with a similar name are not read; if the right one is missing,
 the message names them. Older releases of the original project have one file for both programs. It is read if the files
@@ -15,34 +15,35 @@ from difflib import SequenceMatcher
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.yaml.report import Place, one_line
-from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, usual_name
+from quaestor_actors.config.yaml.report import PlaceInFile, escape_unprintable
+from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, normalize_file_name
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.util.paths import is_file, require_answer
+from quaestor_actors.util.paths import is_file, require_responsive
 
 if TYPE_CHECKING:
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
 
-FILE_OF_BOTH = "quaestor.config.yml"
-"""The file of the original project's releases before 0.9."""
+LEGACY_COMBINED_FILE = "quaestor.config.yml"
+"""The one file for both cluster and balancer, as in the original project's releases before 0.9."""
 
-_LOOKS_ALIKE: Final = 0.8
-"""The share of equal letters, from 0 to 1. `quaestor.cluster.yml` is above it, the name of the other file below."""
+_SIMILARITY_THRESHOLD: Final = 0.8
+"""The similarity, 0 to 1, of a misspelt name. `quaestor.cluster.yml` is above it, the other file's name below."""
 
-_PARTS: Final = re.compile(r"(.*?)((?:\.?ya?ml)*(?:\.txt)?)")
-"""Splits a name in small letters into its stem and the endings of a YAML or text file."""
+_STEM_AND_SUFFIX_PATTERN: Final = re.compile(r"(.*?)((?:\.?ya?ml)*(?:\.txt)?)")
+"""The pattern that splits a lower-case name into its stem and the suffixes of a YAML or text file."""
 
-_OF_ENVIRONMENT: Final = re.compile(r"quaestor\.config\.\w+\.yml", re.IGNORECASE)
-"""The overlays that the same releases read on top of it, e.g. `quaestor.config.Production.yml`."""
+_OVERLAY_FILE_PATTERN: Final = re.compile(r"quaestor\.config\.\w+\.yml", re.IGNORECASE)
+"""The names of the overlays that releases before 0.9 read, e.g. `quaestor.config.Production.yml`."""
 
-_COPY: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
+_COPY_SUFFIX_PATTERN: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
 
 
-def default_config_directory() -> Path:
-    """Return the folder of the files that come with the project.
+def find_default_config_directory() -> Path:
+    """Return the directory of the files that come with the project.
 
     In a checkout, or an editable install of one, this is `conf` beside the package. Else setup.cfg names it, below the
-    data folder of the package's installation: the system's, a virtual environment's or the user's. It need not exist.
+    data directory of the package's installation: the system's, a virtual environment's or the user's. It need not
+    exist.
     """
     site = Path(__file__).resolve().parents[2]
     checkout = site / "conf"
@@ -55,190 +56,193 @@ def default_config_directory() -> Path:
 
 
 def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, defaults: Path | None = None) -> Path:
-    """Return the first folder that contains the file.
+    """Return the first directory that contains the file.
 
     Args:
-        explicit: the folder that the user named, or the file in it; no other folder is searched then.
+        explicit: the directory that the user named, or the file in it; no other directory is searched then.
         file_name: `CLUSTER_FILE` or `LOAD_BALANCER_FILE`.
-        cwd: the current folder, searched first.
-        defaults: the folder of the installed defaults; None means `default_config_directory()`.
+        cwd: the current directory, searched first.
+        defaults: the directory of the installed defaults; None means `find_default_config_directory()`.
 
     Raises:
-        ConfigError: no folder has the file. The fault names all searched folders, and a file with a similar name.
+        ConfigError: no directory has the file. The error names all searched directories, and a file with a similar
+            name.
     """
     if explicit is not None and is_file(explicit):
-        return _folder_of(explicit, file_name)
-    searched = _folders(explicit, cwd, defaults)
+        return _check_explicit_file(explicit, file_name)
+    searched = _list_search_directories(explicit, cwd, defaults)
     alike: list[Path] = []
-    for folder in searched:
-        # A dangling link and a folder of that name count, too. The loader then reports what is wrong with them.
-        if spellings(folder, file_name) or spellings(folder, FILE_OF_BOTH):
-            return folder
-        alike = _lookalikes(folder, file_name)
-        # A folder with the other file, or with this one under a wrong name, is the user's choice, not the defaults.
-        if alike or any(spellings(folder, name) for name in (CLUSTER_FILE, LOAD_BALANCER_FILE)):
-            searched = searched[: searched.index(folder) + 1]
+    for directory in searched:
+        # A dangling link and a directory of that name count, too. The loader then reports what is wrong with them.
+        if find_name_variants(directory, file_name) or find_name_variants(directory, LEGACY_COMBINED_FILE):
+            return directory
+        alike = _find_similar_files(directory, file_name)
+        # A directory with the other file, or with this one under a wrong name, is the user's choice, not the defaults.
+        if alike or any(find_name_variants(directory, name) for name in (CLUSTER_FILE, LOAD_BALANCER_FILE)):
+            searched = searched[: searched.index(directory) + 1]
             break
-    places = " or ".join(str(folder) for folder in searched)
+    places = " or ".join(str(directory) for directory in searched)
     remedy = f"rename {alike[0]} to that" if alike else "name its directory with --configDir"
-    raise _error(file_name, f"not found in {places}; {remedy}")
+    raise _build_file_error(file_name, f"not found in {places}; {remedy}")
 
 
 def find_leading_file(explicit: Path | None, *, cwd: Path, defaults: Path | None = None) -> tuple[Path, str]:
-    """Return the folder of a configuration, and the name of its leading file. A balancer alone has only its own file.
+    """Return the directory of a configuration and its main file's name. A balancer alone has only its own file.
 
     Args:
-        explicit: the folder that the user named, or the file in it.
-        cwd: the current folder, searched first if the user named none.
-        defaults: the folder of the installed defaults; None means `default_config_directory()`.
+        explicit: the directory that the user named, or the file in it.
+        cwd: the current directory, searched first if the user named none.
+        defaults: the directory of the installed defaults; None means `find_default_config_directory()`.
 
     Raises:
         ConfigError: there is neither file.
     """
-    for place in _folders(explicit, cwd, defaults):
+    for place in _list_search_directories(explicit, cwd, defaults):
         for file_name in (CLUSTER_FILE, LOAD_BALANCER_FILE):
             with suppress(ConfigError):
                 return find_config_directory(place, file_name, cwd=cwd), file_name
-        if alike := [name for name in (CLUSTER_FILE, LOAD_BALANCER_FILE) if _lookalikes(place, name)]:
+        if alike := [name for name in (CLUSTER_FILE, LOAD_BALANCER_FILE) if _find_similar_files(place, name)]:
             # Raises the error that says how to rename the file.
             return find_config_directory(place, alike[0], cwd=cwd), alike[0]
     return find_config_directory(explicit, CLUSTER_FILE, cwd=cwd, defaults=defaults), CLUSTER_FILE
 
 
-def _folders(explicit: Path | None, cwd: Path, defaults: Path | None) -> list[Path]:
-    """Return the folders to search, in this order."""
+def _list_search_directories(explicit: Path | None, cwd: Path, defaults: Path | None) -> list[Path]:
+    """Return the directories to search, in this order."""
     if explicit is not None:
         return [explicit]
-    return list(dict.fromkeys([cwd, defaults or default_config_directory()]))
+    return list(dict.fromkeys([cwd, defaults or find_default_config_directory()]))
 
 
-def _folder_of(file: Path, file_name: str) -> Path:
-    """Return the folder of a file that the user named, if that folder's configuration is this file."""
-    if not _is_spelling(file.name, file_name) and not _is_spelling(file.name, FILE_OF_BOTH):
-        remedy = "rename it to" if _is_alike(file.name, file_name) else "name the directory that contains"
-        raise _error(str(file), f"is not read; {remedy} {file_name}")
-    counts = leading_file(file.parent, file_name)
+def _check_explicit_file(file: Path, file_name: str) -> Path:
+    """Return the directory of a file that the user named; raise if that file would not be the one that is read."""
+    if not _is_name_variant(file.name, file_name) and not _is_name_variant(file.name, LEGACY_COMBINED_FILE):
+        remedy = "rename it to" if _is_similar_name(file.name, file_name) else "name the directory that contains"
+        raise _build_file_error(str(file), f"is not read; {remedy} {file_name}")
+    counts = select_leading_file(file.parent, file_name)
     if not counts.samefile(file):
-        raise _error(str(file), f"is not read, because {counts.name} takes precedence; remove one of them")
+        raise _build_file_error(str(file), f"is not read, because {counts.name} takes precedence; remove one of them")
     return file.parent
 
 
-def spellings(folder: Path, file_name: str) -> list[Path]:
-    """Return the files of a folder that have this name in any spelling, the usual spelling first."""
-    require_answer(folder.absolute())
-    usual = folder / file_name
+def find_name_variants(directory: Path, file_name: str) -> list[Path]:
+    """Return the files of a directory that have this name in any spelling, the usual spelling first."""
+    require_responsive(directory.absolute())
+    usual = directory / file_name
     found = [usual] if os.path.lexists(usual) else []
-    for name in _names_in(folder):
+    for name in _list_file_names(directory):
         # One file may have several names: links, or any case on some file systems.
-        other = folder / name
-        if _is_spelling(name, file_name) and not any(_is_same(other, known) for known in found):
+        other = directory / name
+        if _is_name_variant(name, file_name) and not any(_is_same_file(other, known) for known in found):
             found.append(other)
     return found
 
 
-def configuration_file(folder: Path, file_name: str) -> Path:
+def select_config_file(directory: Path, file_name: str) -> Path:
     """Return the file of this name, in any spelling. With several files, or none, it is the one with the usual name.
 
     Raises:
         ConfigError: there are several files, and none has the usual name.
     """
-    usual = folder / file_name
-    found = spellings(folder, file_name) or [usual]
+    usual = directory / file_name
+    found = find_name_variants(directory, file_name) or [usual]
     if len(found) > 1 and found[0] != usual:
         names = " and ".join(path.name for path in found)
-        raise _error(str(usual), f"found {names}; keep only one of them")
+        raise _build_file_error(str(usual), f"found {names}; keep only one of them")
     return found[0]
 
 
-def leading_file(folder: Path, file_name: str) -> Path:
+def select_leading_file(directory: Path, file_name: str) -> Path:
     """Return the file of a cluster, or of a balancer alone: the one with this name, else the old file for both.
 
     Raises:
-        ConfigError: as `configuration_file` does.
+        ConfigError: as `select_config_file` does.
     """
-    is_one_for_both = not spellings(folder, file_name) and bool(spellings(folder, FILE_OF_BOTH))
-    return configuration_file(folder, FILE_OF_BOTH if is_one_for_both else file_name)
+    is_combined_file = not find_name_variants(directory, file_name) and bool(
+        find_name_variants(directory, LEGACY_COMBINED_FILE)
+    )
+    return select_config_file(directory, LEGACY_COMBINED_FILE if is_combined_file else file_name)
 
 
-def warn_of_unread(file: Path, file_name: str, report: Report) -> None:
-    """Warn of unread files that a user may take for the configuration file.
+def warn_of_unread_files(file: Path, file_name: str, report: ConfigReport) -> None:
+    """Warn of unread files that a user may confuse with the configuration file.
 
     Args:
         file: the configuration file; it need not exist.
         file_name: `CLUSTER_FILE` or `LOAD_BALANCER_FILE`.
-        report: takes the warnings.
+        report: collects the warnings.
     """
     if not os.path.lexists(file):
-        for other in _lookalikes(file.parent, file_name):
+        for other in _find_similar_files(file.parent, file_name):
             _warn(report, f"not found; rename {other.name} if that is the file")
         return
-    is_of_both = _is_spelling(file.name, FILE_OF_BOTH)
-    rivals = spellings(file.parent, FILE_OF_BOTH if is_of_both else file_name)
-    # The warning about the old file comes once, with the leading file.
-    if not is_of_both and (file_name == CLUSTER_FILE or not spellings(file.parent, CLUSTER_FILE)):
-        rivals += spellings(file.parent, FILE_OF_BOTH)
+    is_combined_file = _is_name_variant(file.name, LEGACY_COMBINED_FILE)
+    rivals = find_name_variants(file.parent, LEGACY_COMBINED_FILE if is_combined_file else file_name)
+    # The warning about the old file comes once, with the main file.
+    if not is_combined_file and (file_name == CLUSTER_FILE or not find_name_variants(file.parent, CLUSTER_FILE)):
+        rivals += find_name_variants(file.parent, LEGACY_COMBINED_FILE)
     for other in rivals:
         if other != file:
             _warn(report, f"{other.name} is not read, because this file takes precedence; remove one of them")
-    for name in _names_in(file.parent) if is_of_both else ():
-        if _OF_ENVIRONMENT.fullmatch(name):
+    for name in _list_file_names(file.parent) if is_combined_file else ():
+        if _OVERLAY_FILE_PATTERN.fullmatch(name):
             _warn(report, f"{name} is not read; move its contents into this file")
 
 
-def _warn(report: Report, message: str) -> None:
+def _warn(report: ConfigReport, message: str) -> None:
     """Add a warning about the file as a whole."""
-    report.warn(Place(), one_line(message))
+    report.warn(PlaceInFile(), escape_unprintable(message))
 
 
-def files_to_watch(files: tuple[Path, ...], *file_names: str) -> tuple[Path, ...]:
+def list_files_to_watch(files: tuple[Path, ...], *file_names: str) -> tuple[Path, ...]:
     """Return the files that were read, and the names of files that would count if they were created."""
-    folder = files[0].parent
-    not_yet_there = [folder / name for usual in file_names for name in (usual, usual.replace(".yml", ".yaml"))]
+    directory = files[0].parent
+    not_yet_there = [directory / name for usual in file_names for name in (usual, usual.replace(".yml", ".yaml"))]
     return tuple(dict.fromkeys((*files, *not_yet_there)))
 
 
-def _error(file: str, message: str) -> ConfigError:
-    return ConfigError((ConfigFault(file=file, line=0, column=0, path="", message=one_line(message)),))
+def _build_file_error(file: str, message: str) -> ConfigError:
+    return ConfigError((ConfigFault(file=file, line=0, column=0, path="", message=escape_unprintable(message)),))
 
 
-def _names_in(folder: Path) -> list[str]:
-    # A folder without read permission cannot be listed. Files with the usual names are found there all the same.
+def _list_file_names(directory: Path) -> list[str]:
+    # A directory without read permission cannot be listed. Files with the usual names are found there all the same.
     with suppress(OSError):
-        return sorted(os.listdir(folder))  # noqa: PTH208 - names are what is compared
+        return sorted(os.listdir(directory))  # noqa: PTH208 - names are what is compared
     return []
 
 
-def _is_spelling(name: str, file_name: str) -> bool:
-    return usual_name(name) == file_name
+def _is_name_variant(name: str, file_name: str) -> bool:
+    return normalize_file_name(name) == file_name
 
 
-def _is_same(one: Path, other: Path) -> bool:
+def _is_same_file(one: Path, other: Path) -> bool:
     with suppress(OSError):
         return one == other or one.samefile(other)
     return False
 
 
-def _lookalikes(place: Path, file_name: str) -> list[Path]:
+def _find_similar_files(place: Path, file_name: str) -> list[Path]:
     """Return files whose names look like a misspelt `file_name`, as Notepad, browsers and typing errors make them.
 
     Backup files of editors and package managers do not count.
     """
-    files = [place] if is_file(place) else [place / name for name in _names_in(place)]
-    return [file for file in files if _is_alike(file.name, file_name)]
+    files = [place] if is_file(place) else [place / name for name in _list_file_names(place)]
+    return [file for file in files if _is_similar_name(file.name, file_name)]
 
 
-def _is_alike(name: str, file_name: str) -> bool:
-    letters, wanted = _letters(name), _letters(file_name)
+def _is_similar_name(name: str, file_name: str) -> bool:
+    stem, wanted = _normalize_stem(name), _normalize_stem(file_name)
     # A longer name is deliberate, like that of an example.
-    if len(letters) > len(wanted) or _is_spelling(name, file_name):
+    if len(stem) > len(wanted) or _is_name_variant(name, file_name):
         return False
-    return SequenceMatcher(None, letters, wanted).ratio() >= _LOOKS_ALIKE
+    return SequenceMatcher(None, stem, wanted).ratio() >= _SIMILARITY_THRESHOLD
 
 
-def _letters(name: str) -> str:
-    """Return the letters and digits of a name without its ending; empty: it is a file of another kind."""
-    parts = _PARTS.fullmatch(name.strip().lower())
+def _normalize_stem(name: str) -> str:
+    """Return the letters and digits of a name without its suffix; empty for a file of another type."""
+    parts = _STEM_AND_SUFFIX_PATTERN.fullmatch(name.strip().lower())
     stem, ending = parts.groups() if parts else ("", "")
     if name.startswith((".", "#")) or not (ending or stem.endswith("config")):
         return ""
-    return re.sub("[^a-z0-9]", "", _COPY.sub("", stem))
+    return re.sub("[^a-z0-9]", "", _COPY_SUFFIX_PATTERN.sub("", stem))

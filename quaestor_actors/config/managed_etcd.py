@@ -11,49 +11,49 @@ import shlex
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.ports import Claim, check_port_count
+from quaestor_actors.config.checks.ports import PortClaim, check_port_count
 from quaestor_actors.config.checks.this_host import (
     NotThisHostError,
-    addresses_of,
-    local_addresses,
-    own_address,
-    own_host,
+    identify_this_host,
+    list_local_addresses,
+    resolve_addresses,
+    select_listen_address,
 )
-from quaestor_actors.config.etcd_data import DataPlaces, check_data_directory, means_derived_data
+from quaestor_actors.config.etcd_data import EtcdDataLocator, check_data_directory, implies_derived_data_directory
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.store import (
-    DEFAULT_PORT,
-    OF_MEMBERS,
+    DEFAULT_ETCD_PORT,
+    ETCD_MEMBER_KEYS,
     Addresses,
-    check_hosts,
-    external_addresses,
-    without_duplicates,
+    check_etcd_hosts,
+    deduplicate_addresses,
+    list_external_addresses,
 )
-from quaestor_actors.core.etcd.faults import careful_arguments
 from quaestor_actors.core.etcd.flags import (
-    AUTHORITY_FILE,
-    DERIVED,
-    HOST_FILE,
+    CA_CERTIFICATE_FILE,
+    DERIVED_FLAGS,
+    HOST_CERTIFICATE_FILE,
     EtcdListener,
     EtcdMember,
+    build_etcd_arguments,
     build_tls_arguments,
-    etcd_arguments,
-    flag_of,
-    flags_of,
+    convert_variable_to_flag,
+    parse_flags,
 )
-from quaestor_actors.core.etcd.upkeep import own_arguments
+from quaestor_actors.core.etcd.known_bugs import list_workaround_arguments
+from quaestor_actors.core.etcd.upkeep import list_auto_compaction_arguments
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.util.etcd_program import version_of
+from quaestor_actors.util.etcd_program import detect_etcd_version
 
 if TYPE_CHECKING:
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
     from quaestor_actors.core.spec import AgentSpec, HostSpec
 
 _LOOPBACK: Final = "127.0.0.1"
 _HIGHEST_PORT: Final = 65535
 
 _QUORUM_WAIT_S: Final = 120.0
-"""A member serves only when most of the hosts are up, and people need time to start those."""
+"""The startup deadline of etcd. It serves only when most hosts are up, and people need time to start them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,9 +62,9 @@ class EtcdAgent:
 
     agent: AgentSection
     is_managed: bool
-    """This cluster runs its members."""
+    """Whether this cluster runs the members of the etcd."""
     is_derived: bool
-    """The arguments of the members are derived here."""
+    """Whether the arguments of the members are derived here."""
     host_name: str
     """The name of this machine, under which clients reach its member."""
     address: str
@@ -73,76 +73,81 @@ class EtcdAgent:
     """The ports for clients."""
     peer_port: int
     data_directory: str
-    """Absolute path; empty: the cluster derives none."""
+    """The absolute path of etcd's data; empty if the cluster derives none."""
 
     @property
     def cookie_tls(self) -> ClientTls:
         """The files with which this host connects to the etcd of `clusterConfig.etcd`. The launcher writes them."""
         directory = self.data_directory
         return ClientTls(
-            ca_certificate_file=f"{directory}/{AUTHORITY_FILE}", client_certificate=f"{directory}/{HOST_FILE}"
+            ca_certificate_file=f"{directory}/{CA_CERTIFICATE_FILE}",
+            client_certificate=f"{directory}/{HOST_CERTIFICATE_FILE}",
         )
 
     @property
-    def has_hosts(self) -> bool:
-        """This machine runs one member of an etcd that has several."""
+    def has_multiple_hosts(self) -> bool:
+        """Whether this machine runs one member of an etcd that has several."""
         return self.is_managed and bool(self.agent.section.keys.hosts)
 
     @property
     def addresses(self) -> Addresses:
         """The addresses for clients, this machine's first."""
         if not self.is_managed:
-            return external_addresses(self.agent)
+            return list_external_addresses(self.agent)
         keys = self.agent.section.keys
         own = ((self.host_name, port) for port in self.ports)
-        return without_duplicates([*own, *((host, self.ports[0]) for host in keys.hosts), *keys.endpoints])
+        return deduplicate_addresses([*own, *((host, self.ports[0]) for host in keys.hosts), *keys.endpoints])
 
-    def claims(self) -> list[Claim]:
+    def list_port_claims(self) -> list[PortClaim]:
         """Return the ports that the agent claims on this machine."""
         if not self.is_managed:
             return []
         section, own = self.agent.section, self.agent.type_place
-        # A list of ports with a fault reads as empty.
-        places = [section.entries["ports"].item(at) if section.keys.ports else own for at in range(len(self.ports))]
+        # A list of ports with an error reads as empty.
+        places = [
+            section.entries["ports"].locate_item(at) if section.keys.ports else own for at in range(len(self.ports))
+        ]
         claimed = list(zip(self.ports, places, strict=True))
         is_peer_port_given = section.keys.peer_port is not None
-        # With too many ports, which is a fault, the peer port may be one of them.
+        # With too many ports, which is an error, the peer port may be one of them.
         if self.is_derived and (is_peer_port_given or self.peer_port not in self.ports):
-            claimed.append((self.peer_port, section.place_of("peerPort") if is_peer_port_given else own))
+            claimed.append((self.peer_port, section.locate_key("peerPort") if is_peer_port_given else own))
         owner = self.agent.agent_type
-        return [Claim(owner=owner, host_name=self.address, port=port, place=place) for port, place in claimed]
+        return [PortClaim(owner=owner, host_name=self.address, port=port, place=place) for port, place in claimed]
 
 
 def read_etcd_agent(
-    agent: AgentSection, places: DataPlaces, report: Report, *, own: HostSpec | None = None
+    agent: AgentSection, locator: EtcdDataLocator, report: ConfigReport, *, own: HostSpec | None = None
 ) -> EtcdAgent:
-    """Return the KeyValueStore agent of a cluster; report the faults in its hosts, ports and data directory.
+    """Return the KeyValueStore agent of a cluster; report the errors in its hosts, ports and data directory.
 
     Args:
         agent: the agent; it has no members if it is pinned to other hosts.
-        places: for its data.
-        report: takes the faults and warnings.
+        locator: finds its data directory.
+        report: collects the errors and warnings.
         own: this machine among the cluster's hosts, if it has any.
     """
     section, keys = agent.section, agent.section.keys
     is_managed = keys.process_count > 0
-    ports = keys.ports or (DEFAULT_PORT,)
+    ports = keys.ports or (DEFAULT_ETCD_PORT,)
     is_written = "executablePath" in section.entries and not keys.hosts and not agent.has_cookie_tls
-    is_derived = is_managed and (not is_written or means_derived_data(agent, places, ports[0]))
-    check_hosts(agent, report)
+    is_derived = is_managed and (not is_written or implies_derived_data_directory(agent, locator, ports[0]))
+    check_etcd_hosts(agent, report)
     if is_derived and keys.process_count != 1:
         message = "one host runs one etcd; set this to 1, and name the other hosts in `hosts`"
-        report.fault(section.place_of("processCount"), message)
+        report.add_error(section.locate_key("processCount"), message)
     elif not keys.hosts:
         check_port_count(agent, report)
     if is_managed and not keys.ports and keys.process_count > 1 and not is_derived:
-        report.fault(section.place_of("ports"), "ports is missing; name the ports on which etcd listens")
-    if not is_derived and agent.is_here:
+        report.add_error(section.locate_key("ports"), "ports is missing; name the ports on which etcd listens")
+    if not is_derived and agent.runs_on_this_host:
         why = "without hosts, executablePath is started as it is written" if is_managed else "processCount is 0"
-        for key in OF_MEMBERS & section.entries.keys():
-            report.warn(section.entries[key].key, f"has no effect; {why}")
+        for key in ETCD_MEMBER_KEYS & section.entries.keys():
+            report.warn(section.entries[key].key_place, f"has no effect; {why}")
     has_directory = is_derived or agent.has_cookie_tls
-    host_name, address = _own(agent, own, report) if is_derived else (keys.host_name, keys.host_name)
+    host_name, address = (
+        _find_own_name_and_address(agent, own, report) if is_derived else (keys.host_name, keys.host_name)
+    )
     return EtcdAgent(
         agent=agent,
         is_managed=is_managed,
@@ -150,45 +155,49 @@ def read_etcd_agent(
         host_name=host_name,
         address=address,
         ports=ports,
-        peer_port=_peer_port(agent, ports[0], report) if is_derived else 0,
-        data_directory=check_data_directory(agent, places, ports[0], report) if has_directory else "",
+        peer_port=_choose_peer_port(agent, ports[0], report) if is_derived else 0,
+        data_directory=check_data_directory(agent, locator, ports[0], report) if has_directory else "",
     )
 
 
-def _own(agent: AgentSection, host: HostSpec | None, report: Report) -> tuple[str, str]:
+def _find_own_name_and_address(agent: AgentSection, host: HostSpec | None, report: ConfigReport) -> tuple[str, str]:
     """Return the name of this machine for its etcd, and the address that it listens on."""
     section, keys = agent.section, agent.section.keys
     known = None if host is None else host.address
     chosen = keys.host_name if "hostName" in section.entries else known
     fallback = keys.host_name, _LOOPBACK
-    if section.broken & {"hostName", "hosts"}:
+    if section.invalid_keys & {"hostName", "hosts"}:
         return fallback
-    local = local_addresses()
+    local = list_local_addresses()
     try:
         if keys.hosts:
-            return own_host({host: addresses_of(host) for host in keys.hosts}, chosen=chosen, local=local)
-        return keys.host_name, own_address(keys.host_name, addresses=addresses_of(keys.host_name), local=local)
+            return identify_this_host(
+                {host: resolve_addresses(host) for host in keys.hosts}, chosen_host=chosen, local_ips=local
+            )
+        return keys.host_name, select_listen_address(
+            keys.host_name, addresses=resolve_addresses(keys.host_name), local_ips=local
+        )
     except NotThisHostError as error:
-        place = section.place_of("hosts" if chosen is None and keys.hosts else "hostName")
-        report.fault(place, str(error), may_pass=error.may_pass)
+        place = section.locate_key("hosts" if chosen is None and keys.hosts else "hostName")
+        report.add_error(place, str(error), may_be_temporary=error.may_be_temporary)
         return fallback
 
 
-def _peer_port(agent: AgentSection, port: int, report: Report) -> int:
+def _choose_peer_port(agent: AgentSection, port: int, report: ConfigReport) -> int:
     section = agent.section
-    if section.keys.peer_port is None and port == _HIGHEST_PORT and "peerPort" not in section.broken:
-        report.fault(section.place_of("ports"), f"peerPort is missing, and there is no port after {port}; set it")
+    if section.keys.peer_port is None and port == _HIGHEST_PORT and "peerPort" not in section.invalid_keys:
+        report.add_error(section.locate_key("ports"), f"peerPort is missing, and there is no port after {port}; set it")
     return section.keys.peer_port or min(port + 1, _HIGHEST_PORT)
 
 
-def with_derived_arguments(etcd: EtcdAgent, spec: AgentSpec, *, cluster: str, report: Report) -> AgentSpec:
+def with_derived_arguments(etcd: EtcdAgent, spec: AgentSpec, *, cluster: str, report: ConfigReport) -> AgentSpec:
     """Return the agent's specification with the derived address, ports and arguments; report impossible arguments.
 
     Args:
         etcd: the agent.
         spec: the specification as the file gives it.
         cluster: the name of the cluster.
-        report: takes the faults.
+        report: collects the errors.
     """
     if not etcd.is_managed:
         return spec
@@ -196,10 +205,13 @@ def with_derived_arguments(etcd: EtcdAgent, spec: AgentSpec, *, cluster: str, re
         return replace(spec, ports=etcd.ports) if spec.process_count == 1 else spec
     section = etcd.agent.section
     _check_arguments(etcd.agent, report)
-    version = () if spec.executable is None else version_of(spec.executable)
-    others = (*careful_arguments(version, is_attended=False), *own_arguments(flags_of(shlex.split(spec.arguments))))
+    version = () if spec.executable is None else detect_etcd_version(spec.executable)
+    others = (
+        *list_workaround_arguments(version, is_attended=False),
+        *list_auto_compaction_arguments(parse_flags(shlex.split(spec.arguments))),
+    )
     tls = build_tls_arguments(etcd.data_directory) if etcd.agent.has_cookie_tls else ()
-    derived = shlex.join([*etcd_arguments(_member(etcd, cluster)), *others, *tls])
+    derived = shlex.join([*build_etcd_arguments(_build_etcd_member(etcd, cluster)), *others, *tls])
     is_quorum_needed = section.keys.hosts and "startupWaitSeconds" not in section.entries
     return replace(
         spec,
@@ -212,7 +224,7 @@ def with_derived_arguments(etcd: EtcdAgent, spec: AgentSpec, *, cluster: str, re
     )
 
 
-def _member(etcd: EtcdAgent, cluster: str) -> EtcdMember:
+def _build_etcd_member(etcd: EtcdAgent, cluster: str) -> EtcdMember:
     keys = etcd.agent.section.keys
     port = etcd.ports[0]
     clients = EtcdListener(host=etcd.host_name, address=etcd.address, port=port, use_tls=keys.use_tls)
@@ -223,31 +235,31 @@ def _member(etcd: EtcdAgent, cluster: str) -> EtcdMember:
         own = etcd.address if etcd.address.startswith("127.") else _LOOPBACK
         peers = EtcdListener(host=own, address=own, port=etcd.peer_port, use_tls=etcd.agent.has_cookie_tls)
     return EtcdMember(
-        clients=clients,
-        peers=peers,
+        client_listener=clients,
+        peer_listener=peers,
         hosts=keys.hosts or (peers.host,),
         data_directory=etcd.data_directory,
         token=cluster,
     )
 
 
-def _check_arguments(agent: AgentSection, report: Report) -> None:
+def _check_arguments(agent: AgentSection, report: ConfigReport) -> None:
     """Report missing TLS arguments, and `--config-file`, with which etcd ignores all other arguments."""
     section, keys = agent.section, agent.section.keys
-    if section.broken & {"commandLineArguments", "environmentVariables", "useTLS"}:
+    if section.invalid_keys & {"commandLineArguments", "environmentVariables", "useTLS"}:
         return
-    arguments = flags_of(shlex.split(keys.command_line_arguments))
-    variables = {flag_of(name): name for name in keys.environment_variables}
+    arguments = parse_flags(shlex.split(keys.command_line_arguments))
+    variables = {convert_variable_to_flag(name): name for name in keys.environment_variables}
     for flag, name in variables.items():
-        if flag in DERIVED or flag in arguments:
+        if flag in DERIVED_FLAGS or flag in arguments:
             message = f"etcd refuses {name} beside the argument --{flag}; use commandLineArguments instead"
-            report.fault(section.place_of("environmentVariables"), message)
+            report.add_error(section.locate_key("environmentVariables"), message)
     given = arguments.keys() | variables.keys()
     if "config-file" in given:
         message = "with --config-file etcd ignores all other arguments; name executablePath, and remove hosts"
-        report.fault(section.place_of("commandLineArguments"), message)
+        report.add_error(section.locate_key("commandLineArguments"), message)
     if not keys.use_tls or agent.has_cookie_tls:
         return
     needed = ["cert-file", "key-file", *(["peer-cert-file", "peer-key-file"] if keys.hosts else [])]
     if missing := [f"--{name}" for name in needed if name not in given]:
-        report.fault(section.place_of("useTLS"), f"etcd needs {', '.join(missing)} in commandLineArguments")
+        report.add_error(section.locate_key("useTLS"), f"etcd needs {', '.join(missing)} in commandLineArguments")

@@ -9,60 +9,60 @@ import yaml
 
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.keys.models import AgentKeys, EtcdKeys
-from quaestor_actors.config.keys.sections import Section, read_section
+from quaestor_actors.config.keys.sections import ConfigSection, read_section
 from quaestor_actors.core.spec import KEY_VALUE_STORE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quaestor_actors.config.hosts import Hosts
+    from quaestor_actors.config.hosts import ConfiguredHosts
     from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.config.keys.models import ClusterKeys
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
 
-MOST_HOSTS: Final = 5
-"""Each write waits for a majority, so etcd's makers advise no more members."""
-STARTUP_S: Final = 120.0
-"""etcd reads its whole database at its start."""
+MAX_ETCD_HOSTS: Final = 5
+"""The maximum number of etcd hosts. Each write waits for a majority, so etcd's makers advise no more."""
+ETCD_STARTUP_DEADLINE_S: Final = 120.0
+"""The seconds that etcd may take to start. It reads its whole database then."""
 
 
 def with_own_etcd(
-    agents: tuple[AgentSection, ...], cluster: Section[ClusterKeys], hosts: Hosts, report: Report
+    agents: tuple[AgentSection, ...], cluster: ConfigSection[ClusterKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[AgentSection, ...]:
-    """Return the agents, after the one that `clusterConfig.etcd` stands for; report the errors of that key."""
+    """Return the agents, preceded by the one that `clusterConfig.etcd` implies; report the errors of that key."""
     if cluster.keys.etcd is None:
         return agents
     entry = cluster.entries["etcd"]
     for agent in agents:
         if agent.agent_type.lower() == KEY_VALUE_STORE.lower():
-            where = entry.key.line_from(agent.type_place)
-            report.fault(agent.type_place, f"clusterConfig.etcd in {where} runs etcd already; remove one of them")
+            where = entry.key_place.describe_line_relative_to(agent.type_place)
+            report.add_error(agent.type_place, f"clusterConfig.etcd in {where} runs etcd already; remove one of them")
             return agents
-    given = read_section(entry.node if cluster.keys.etcd else None, EtcdKeys, report=report, place=entry.value)
+    given = read_section(entry.node if cluster.keys.etcd else None, EtcdKeys, report=report, place=entry.value_place)
     entries, values = dict(given.entries), given.keys.model_dump(exclude={"port"}, exclude_unset=True)
     if "port" in entries:
-        entries["ports"] = _as_list(entries.pop("port"), [given.entries["port"].node])
+        entries["ports"] = _to_list_entry(entries.pop("port"), [given.entries["port"].node])
         values["ports"] = (given.keys.port,)
     if "hosts" in entries and not hosts.is_given:
-        report.fault(entries.pop("hosts").key, "clusterConfig has no hosts; add them there, or remove this")
+        report.add_error(entries.pop("hosts").key_place, "clusterConfig has no hosts; add them there, or remove this")
         values.pop("hosts", None)
     elif not given.keys.hosts and hosts.is_given:
         values["hosts"] = names = tuple(host.name for host in hosts.specs)
         nodes = [yaml.ScalarNode(entry.node.tag, name, entry.node.start_mark, entry.node.end_mark) for name in names]
-        entries["hosts"] = _as_list(entry, nodes)
-        if len(names) > MOST_HOSTS:
-            report.fault(
-                entry.key, f"{len(names)} hosts are too many for etcd; name three or five: etcd: {{hosts: [...]}}"
+        entries["hosts"] = _to_list_entry(entry, nodes)
+        if len(names) > MAX_ETCD_HOSTS:
+            report.add_error(
+                entry.key_place, f"{len(names)} hosts are too many for etcd; name three or five: etcd: {{hosts: [...]}}"
             )
-    keys = AgentKeys().model_copy(update={**values, "use_tls": True, "startup_wait_seconds": STARTUP_S})
-    section = Section(keys=keys, entries=entries, broken=given.broken, place=entry.value)
+    keys = AgentKeys().model_copy(update={**values, "use_tls": True, "startup_wait_seconds": ETCD_STARTUP_DEADLINE_S})
+    section = ConfigSection(keys=keys, entries=entries, invalid_keys=given.invalid_keys, place=entry.value_place)
     return (
-        AgentSection(section=section, agent_type=KEY_VALUE_STORE, type_place=entry.key, has_cookie_tls=True),
+        AgentSection(section=section, agent_type=KEY_VALUE_STORE, type_place=entry.key_place, has_cookie_tls=True),
         *agents,
     )
 
 
-def _as_list(entry: KeyEntry, items: Sequence[yaml.Node]) -> KeyEntry:
+def _to_list_entry(entry: KeyEntry, items: Sequence[yaml.Node]) -> KeyEntry:
     return replace(
         entry, node=yaml.SequenceNode(entry.node.tag, list(items), entry.node.start_mark, entry.node.end_mark)
     )

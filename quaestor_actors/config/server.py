@@ -5,42 +5,53 @@ from __future__ import annotations
 from importlib.metadata import PackageNotFoundError, distribution
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quaestor_actors.config.keys.models import Keys
-from quaestor_actors.config.keys.sections import Section, read_section
+from quaestor_actors.config.keys.models import SectionKeys
+from quaestor_actors.config.keys.sections import ConfigSection, read_section
 
 if TYPE_CHECKING:
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
 
-KeysT = TypeVar("KeysT", bound=Keys)
+KeysT = TypeVar("KeysT", bound=SectionKeys)
 
 
-def read_server(
-    section: Section[Any], key: str, kind: type[KeysT], report: Report, *, port: int, package: str | None = None
-) -> Section[KeysT] | None:
-    """Return the mapping of a server's key; None: there is none, or it cannot be used, which is reported.
+def read_server_section(
+    section: ConfigSection[Any],
+    key: str,
+    kind: type[KeysT],
+    report: ConfigReport,
+    *,
+    port: int,
+    package: str | None = None,
+) -> ConfigSection[KeysT] | None:
+    """Return the section under a server's key; None if it is absent, or unusable, which is reported.
 
     Args:
         section: the mapping that may have the key.
-        key: of the server, and of the package's extra that brings what it needs.
+        key: the key of the server, and the name of the package's extra that brings what it needs.
         kind: the keys of its mapping, one of which is `port`.
-        report: takes the faults.
-        port: an example.
-        package: that it needs, and that not every installation has; None: there is none.
+        report: collects the errors.
+        port: an example port for the error message.
+        package: the optional package that the server needs; None: there is none.
     """
     entry = section.entries.get(key)
-    if entry is None or key in section.broken:
+    if entry is None or key in section.invalid_keys:
         return None
-    inner = read_section(entry.node, kind, report=report, place=entry.value)
-    if "port" not in inner.entries.keys() | inner.broken:
-        report.fault(entry.value.named(inner.path_of("port")), f"missing; write {{port: {port}}}, or another free port")
-    if inner.broken:
+    inner = read_section(entry.node, kind, report=report, place=entry.value_place)
+    if "port" not in inner.entries.keys() | inner.invalid_keys:
+        report.add_error(
+            entry.value_place.with_path(inner.format_key_path("port")),
+            f"missing; write {{port: {port}}}, or another free port",
+        )
+    if inner.invalid_keys:
         return None
     if package is None:
         return inner
     try:
         distribution(package)
     except PackageNotFoundError:
-        # A start that tolerates this goes on without the key.
-        report.lack(entry.key, f"the package {package} is missing; run: pip install 'quaestor-actors[{key}]'")
+        # A start that tolerates this continues without the key.
+        report.add_missing_prerequisite(
+            entry.key_place, f"the package {package} is missing; run: pip install 'quaestor-actors[{key}]'"
+        )
         return None
     return inner

@@ -5,40 +5,40 @@ from __future__ import annotations
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.keys.messages import name_hint
+from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.models import BalancingKeys, LoadBalancerKeys
-from quaestor_actors.config.keys.sections import Section, read_entries, read_section
+from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.core.spec import ServiceSpec
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-_ALMOST_EQUAL: Final = 0.8
-"""The share of equal letters, from 0 to 1. `Greter` and `Greeter` are above it."""
+_SIMILARITY_THRESHOLD: Final = 0.8
+"""The similarity, from 0 to 1, above which a name counts as a typing error, like `Greter` for `Greeter`."""
 
 
 def read_services(
-    balancer: Section[LoadBalancerKeys], report: Report
-) -> tuple[tuple[ServiceSpec, ...], dict[str, Place]]:
-    """Return the settings of services, and the place of each name; report their faults.
+    balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
+) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile]]:
+    """Return the settings of services, and the place of each name; report their errors.
 
     The settings are sorted, and leave out services that have only defaults. So neither of these is a change.
     """
     entry = balancer.entries.get("services")
-    if entry is None or "services" in balancer.broken:
+    if entry is None or "services" in balancer.invalid_keys:
         return (), {}
     services, places = [], {}
-    for name, inner in sorted(read_entries(entry.node, None, report=report, path=entry.value.path).items()):
-        section = read_section(inner.node, BalancingKeys, report=report, place=inner.value)
+    for name, inner in sorted(read_entries(entry.node, None, report=report, path=entry.value_place.path).items()):
+        section = read_section(inner.node, BalancingKeys, report=report, place=inner.value_place)
         keys = section.keys
         if keys.affinity_key is not None and keys.same_host_first:
             message = "contradicts affinityKey, which chooses the same member from every host; remove one of them"
-            report.fault(section.place_of("sameHostFirst"), message)
-        if "xdsRetries" in section.entries and "xds" not in {*balancer.entries, *balancer.broken}:
-            report.warn(section.entries["xdsRetries"].key, "has no effect without xds in loadBalancerConfig")
+            report.add_error(section.locate_key("sameHostFirst"), message)
+        if "xdsRetries" in section.entries and "xds" not in {*balancer.entries, *balancer.invalid_keys}:
+            report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
         service = ServiceSpec(
             name=name,
             affinity_key=keys.affinity_key,
@@ -47,34 +47,34 @@ def read_services(
             request_capacity=keys.request_capacity,
             xds_retries=keys.xds_retries,
         )
-        places[name] = inner.key
+        places[name] = inner.key_place
         if service != ServiceSpec(name=name):
             services.append(service)
     return tuple(services), places
 
 
 def warn_of_unknown_services(
-    places: Mapping[str, Place], agents: Iterable[AgentSection], report: Report, *, has_etcd: bool
+    places: Mapping[str, PlaceInFile], agents: Iterable[AgentSection], report: ConfigReport, *, has_etcd: bool
 ) -> None:
     """Warn of settings for a service that probably does not exist.
 
     Args:
         places: the place of each name in `services`.
         agents: all agents whose services the balancer may offer, on any host.
-        report: takes the warnings.
-        has_etcd: other clusters may offer any service, so only a name that looks like a typing error is suspect.
+        report: collects the warnings.
+        has_etcd: other clusters may offer any service, so only a name that resembles a typing error is suspect.
     """
     registering = [agent.section for agent in agents if not agent.section.keys.exclude_from_service_registry]
     offered = sorted({name for section in registering for name in section.keys.service_names})
     # Without any such agent, all services register themselves.
-    if not offered or any("serviceNames" in section.broken for section in registering):
+    if not offered or any("serviceNames" in section.invalid_keys for section in registering):
         return
     without_settings = [name.lower() for name in offered if name not in places]
     for name, place in places.items():
         # The services of agents have no scope.
         if name in offered or "/" in name:
             continue
-        if not has_etcd or get_close_matches(name.lower()[:100], without_settings, n=1, cutoff=_ALMOST_EQUAL):
+        if not has_etcd or get_close_matches(name.lower()[:100], without_settings, n=1, cutoff=_SIMILARITY_THRESHOLD):
             other = "another cluster offers it, or it registers itself" if has_etcd else "it registers itself"
-            hint = name_hint(name, offered)
+            hint = suggest_known_name(name, offered)
             report.warn(place, f"no agent offers this service ({hint}); the keys have no effect unless {other}")

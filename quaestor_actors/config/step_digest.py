@@ -1,4 +1,4 @@
-"""Tells the runs of a floating one-off step apart, in the same way on every host."""
+"""Computes the digest that identifies a run of a floating one-off step, in the same way on every host."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.models import AgentKeys
     from quaestor_actors.core.spec import AgentSpec
 
-_ROUNDS: Final = 50_000
-"""Everybody who can read etcd sees the digest. That must not make it cheap to try passwords."""
+_PBKDF2_ITERATIONS: Final = 50_000
+"""The cost of the digest. Everybody who can read etcd sees it, so trying passwords must be expensive."""
 
 
 def compute_step_digest(keys: AgentKeys, spec: AgentSpec, *, cluster: str, directory: Path) -> str:
-    """Return the digest of what a step is started with. etcd holds it, so every version must compute the same one.
+    """Return the digest of a step's start settings. etcd holds it, so every version must compute the same one.
 
     Paths count as they are written, because hosts may keep the configuration in different directories.
 
     Args:
-        keys: of the step, with the values of their variables.
+        keys: the keys of the step, with the values of their variables.
         spec: its specification.
         cluster: the name of the cluster.
-        directory: that of the configuration.
+        directory: the directory of the configuration.
     """
     started_with = (
         keys.executable_path,
@@ -35,4 +35,6 @@ def compute_step_digest(keys: AgentKeys, spec: AgentSpec, *, cluster: str, direc
         sorted(spec.secrets),
         spec.user,
     )
-    return hashlib.pbkdf2_hmac("sha256", ascii(started_with).encode(), ascii(cluster).encode(), _ROUNDS, 16).hex()
+    return hashlib.pbkdf2_hmac(
+        "sha256", ascii(started_with).encode(), ascii(cluster).encode(), _PBKDF2_ITERATIONS, 16
+    ).hex()

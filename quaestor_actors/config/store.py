@@ -6,46 +6,46 @@ import importlib.util
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.ports import host_key, on_same_host
-from quaestor_actors.config.checks.private_file import Need, read_private_file
+from quaestor_actors.config.checks.ports import is_same_host, normalize_host_name
+from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
+from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import KEY_VALUE_STORE, StoreSpec
-from quaestor_actors.util.paths import absolute
-from quaestor_actors.util.secret_file import PASSWORD
+from quaestor_actors.util.paths import make_absolute
+from quaestor_actors.util.secret_file import PASSWORD_RULES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-DEFAULT_PORT: Final = 2379
-"""etcd's own default; registered with IANA as `etcd-client`."""
+DEFAULT_ETCD_PORT: Final = 2379
+"""The default client port of etcd; registered with IANA as `etcd-client`."""
 
-OF_CLIENTS: Final = frozenset({"endpoints", "hosts", "leaseTtlSeconds", "storeUser", "storePasswordFile"})
+ETCD_CLIENT_KEYS: Final = frozenset({"endpoints", "hosts", "leaseTtlSeconds", "storeUser", "storePasswordFile"})
 """Keys that only a KeyValueStore agent has, and that concern clients of etcd."""
 
-OF_MEMBERS: Final = frozenset({"peerPort", "dataDirectory"})
+ETCD_MEMBER_KEYS: Final = frozenset({"peerPort", "dataDirectory"})
 """Keys that only a KeyValueStore agent has, and that concern the etcd that the cluster starts."""
 
 Addresses = tuple[tuple[str, int], ...]
 
 
-def check_store_keys(agent: AgentSection, report: Report, *, may_be_pinned: bool = False) -> None:
+def check_store_keys(agent: AgentSection, report: ConfigReport, *, may_be_pinned: bool = False) -> None:
     """Report keys that only a KeyValueStore agent has, on any other agent; `hosts` may pin the agent instead."""
     if agent.agent_type in {"", KEY_VALUE_STORE}:
         return
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
     hint = f" (did you mean the agent type {KEY_VALUE_STORE}?)" if is_nearly_etcd else ""
     entries = agent.section.entries
-    misplaced = (OF_CLIENTS | OF_MEMBERS) - ({"hosts"} if may_be_pinned and not is_nearly_etcd else set())
+    misplaced = (ETCD_CLIENT_KEYS | ETCD_MEMBER_KEYS) - ({"hosts"} if may_be_pinned and not is_nearly_etcd else set())
     for key in misplaced & entries.keys():
-        report.fault(entries[key].key, f"only a {KEY_VALUE_STORE} agent has this key{hint}; remove it")
+        report.add_error(entries[key].key_place, f"only a {KEY_VALUE_STORE} agent has this key{hint}; remove it")
 
 
-def check_hosts(agent: AgentSection, report: Report) -> None:
+def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
     """Report duplicate hosts, and several ports beside hosts; warn of an even number of hosts."""
     section = agent.section
     hosts = section.keys.hosts
@@ -54,41 +54,41 @@ def check_hosts(agent: AgentSection, report: Report) -> None:
     first: dict[str, str] = {}
     for at, host in enumerate(hosts):
         if host.lower() in first:
-            report.fault(section.entries["hosts"].item(at), f"{host} is named twice; remove one")
+            report.add_error(section.entries["hosts"].locate_item(at), f"{host} is named twice; remove one")
         first.setdefault(host.lower(), host)
     if len(section.keys.ports) > 1:
-        report.fault(
-            section.place_of("ports"), "with hosts there is one port, the same on all hosts; remove the others"
+        report.add_error(
+            section.locate_key("ports"), "with hosts there is one port, the same on all hosts; remove the others"
         )
     # `clusterConfig.etcd` takes all hosts, so that the loss of a disk loses no data.
-    is_default = agent.has_cookie_tls and section.entries["hosts"].key == agent.type_place
+    is_default = agent.has_cookie_tls and section.entries["hosts"].key_place == agent.type_place
     if len(hosts) % 2 == 0 and not is_default:
         few = len(hosts) - 1
         message = f"{len(hosts)} hosts survive no more failures than {few}; name an odd number of hosts"
-        report.warn(section.place_of("hosts"), message)
+        report.warn(section.locate_key("hosts"), message)
 
 
-def external_addresses(agent: AgentSection) -> Addresses:
+def list_external_addresses(agent: AgentSection) -> Addresses:
     """Return the addresses of an external etcd: `hostName` and `ports` first, unless only other keys name addresses."""
     keys, entries = agent.section.keys, agent.section.entries
-    ports = keys.ports or (DEFAULT_PORT,)
+    ports = keys.ports or (DEFAULT_ETCD_PORT,)
     has_other_addresses = keys.hosts or keys.endpoints
     has_own_address = "hostName" in entries or ("ports" in entries and not keys.hosts)
     own = [(keys.host_name, port) for port in ports] if has_own_address or not has_other_addresses else []
-    return without_duplicates([*own, *((host, ports[0]) for host in keys.hosts), *keys.endpoints])
+    return deduplicate_addresses([*own, *((host, ports[0]) for host in keys.hosts), *keys.endpoints])
 
 
-def without_duplicates(addresses: Iterable[tuple[str, int]]) -> Addresses:
+def deduplicate_addresses(addresses: Iterable[tuple[str, int]]) -> Addresses:
     """Return addresses without duplicates, judged by their text alone."""
     kept: dict[tuple[str, int], tuple[str, int]] = {}
     for host, port in addresses:
-        kept.setdefault((host_key(host), port), (host, port))
+        kept.setdefault((normalize_host_name(host), port), (host, port))
     return tuple(kept.values())
 
 
-def is_among(address: tuple[str, int], others: Iterable[tuple[str, int]]) -> bool:
-    """Tell whether an address is one of others, judged by their text alone."""
-    return any(address[1] == port and on_same_host(address[0], host) for host, port in others)
+def is_address_among(address: tuple[str, int], others: Iterable[tuple[str, int]]) -> bool:
+    """Return whether an address is in a list of addresses, judged by their text alone."""
+    return any(address[1] == port and is_same_host(address[0], host) for host, port in others)
 
 
 def has_etcd_client() -> bool:
@@ -96,14 +96,14 @@ def has_etcd_client() -> bool:
     return importlib.util.find_spec("pyetcd") is not None
 
 
-def store_spec(
+def build_store_spec(
     agent: AgentSection,
     addresses: Addresses,
     *,
     tls: ClientTls,
-    folder: Path,
+    directory: Path,
     environ: Mapping[str, str],
-    report: Report,
+    report: ConfigReport,
 ) -> StoreSpec:
     """Return the store that a KeyValueStore agent describes; report everything that prevents its use.
 
@@ -111,62 +111,70 @@ def store_spec(
         agent: the agent as the file gives it.
         addresses: the addresses of etcd's members, in the order of attempts.
         tls: the certificates for connections to them.
-        folder: the folder in which relative paths start.
+        directory: the directory in which relative paths start.
         environ: the environment of this process, which may hold the user and the password.
-        report: takes the faults.
+        report: collects the errors.
     """
     if not has_etcd_client():
         message = "the package etcd-sdk-python is missing; run: pip install 'quaestor-actors[etcd]'"
-        report.fault(agent.type_place, message)
+        report.add_error(agent.type_place, message)
     keys = agent.section.keys
     return StoreSpec(
         endpoints=addresses,
         use_tls=keys.use_tls,
         tls=tls,
         user=keys.store_user,
-        password_file=_check_credentials(agent, folder=folder, environ=environ, report=report),
+        password_file=_check_credentials(agent, directory=directory, environ=environ, report=report),
         lease_ttl_s=keys.lease_ttl_seconds,
     )
 
 
-def _check_credentials(agent: AgentSection, *, folder: Path, environ: Mapping[str, str], report: Report) -> str | None:
+def _check_credentials(
+    agent: AgentSection, *, directory: Path, environ: Mapping[str, str], report: ConfigReport
+) -> str | None:
     """Return the absolute path of the password file; None: there is none."""
     section, keys = agent.section, agent.section.keys
-    if section.broken & {"storeUser", "storePasswordFile"}:
+    if section.invalid_keys & {"storeUser", "storePasswordFile"}:
         return None
     if keys.store_password_file is None:
         if keys.store_user is not None and not environ.get(STORE_PASSWORD_VARIABLE):
             message = f"needs storePasswordFile, or {STORE_PASSWORD_VARIABLE} in the environment"
-            report.fault(section.place_of("storeUser"), message)
+            report.add_error(section.locate_key("storeUser"), message)
         return None
-    place = section.place_of("storePasswordFile")
+    place = section.locate_key("storePasswordFile")
     if keys.store_user is None and not environ.get(STORE_USER_VARIABLE):
-        report.fault(place, f"needs storeUser, or {STORE_USER_VARIABLE} in the environment")
-    path = absolute(folder / keys.store_password_file)
+        report.add_error(place, f"needs storeUser, or {STORE_USER_VARIABLE} in the environment")
+    path = make_absolute(directory / keys.store_password_file)
     _check_password(path, place=place, report=report)
     return path
 
 
-def _check_password(path: str, *, place: Place, report: Report) -> None:
-    file = read_private_file(path, PASSWORD, Need.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_BYTES)
+def _check_password(path: str, *, place: PlaceInFile, report: ConfigReport) -> None:
+    file = read_private_file(
+        path, PASSWORD_RULES, FileRequirement.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_BYTES
+    )
     if file is None:
         return
     try:
-        password = password_in(file.content).strip()
+        password = parse_password(file.content).strip()
     except UnicodeDecodeError:
-        report.fault(place, f"{path} is not UTF-8 text; save it as UTF-8")
+        report.add_error(place, f"{path} is not UTF-8 text; save it as UTF-8")
         return
     if not password:
-        report.fault(place, f"the first line of {path} is empty; write the password there")
+        report.add_error(place, f"the first line of {path} is empty; write the password there")
 
 
 def warn_of_other_stores(
-    stores: Iterable[tuple[Place, StoreSpec]], *, used: Iterable[StoreSpec], file_of_used: str, report: Report
+    stores: Iterable[tuple[PlaceInFile, StoreSpec]],
+    *,
+    used_stores: Iterable[StoreSpec],
+    used_stores_file: str,
+    report: ConfigReport,
 ) -> None:
     """Warn of etcd addresses in the balancer's file that the cluster does not use."""
-    known = [address for store in used for address in store.endpoints]
+    known = [address for store in used_stores for address in store.endpoints]
     for place, store in stores:
         for host, port in store.endpoints:
-            if not is_among((host, port), known):
-                why = f"the {KEY_VALUE_STORE} agent of {file_of_used} names the etcd to use"
+            if not is_address_among((host, port), known):
+                why = f"the {KEY_VALUE_STORE} agent of {used_stores_file} names the etcd to use"
                 report.warn(place, f"{join_address(host, port)} is not used; {why}")

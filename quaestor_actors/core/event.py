@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any
 
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
 
 class EventKind(StrEnum):
@@ -25,33 +25,33 @@ class EventKind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Event(Crossing):
-    """One change."""
+class Event(WireMessage):
+    """One change of state in the cluster."""
 
     at: float
-    """Seconds since the epoch."""
+    """The time of the change, in seconds since the epoch."""
     kind: EventKind
     subject: str
-    """What has changed: `Worker/2`, an agent's type, an actor's name, `SERVICE at HOST:PORT`, the cluster's name."""
+    """The thing that has changed: `Worker/2`, an agent, an actor, `SERVICE at HOST:PORT`, or the cluster."""
     before: str | None
     """The state before; None if there was none or it was not known."""
     after: str
     """The new state."""
     reason: str
-    """The reason, for people."""
+    """The human-readable reason for the change."""
     pid: int | None = None
     incarnation: int | None = None
     """The number of the member's or actor's process, counted from 1."""
     failed: bool | None = None
-    """A process of the member has ended unexpectedly, or could not be started."""
+    """Whether a process of the member has ended unexpectedly, or could not be started."""
     restarts: int | None = None
-    """How often a member has been restarted since it was last started on request."""
+    """The number of restarts of a member since it was last started on request."""
     run: int | None = None
     """The number of a job's run."""
     exit_code: int | None = None
-    """Of that run."""
+    """The exit code of a job's run."""
     duration_s: float | None = None
-    """Of that run."""
+    """The duration of a job's run."""
 
 
 def to_document(event: Event) -> dict[str, Any]:

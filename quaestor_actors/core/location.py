@@ -23,7 +23,7 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def is_loopback(host: str) -> bool:
-    """Tell whether a name or an address is a loopback one, judged by its text alone."""
+    """Return whether a name or an address is a loopback one, judged by its text alone."""
     try:
         return host.lower() == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -56,7 +56,7 @@ class ClientTls:
     """The files with which a client connects to a location by TLS. They are PEM; their paths are absolute."""
 
     ca_certificate_file: str | None = None
-    """The authorities that the client trusts; None: the system's."""
+    """The CAs that the client trusts; None: the system's."""
     client_certificate: str | None = None
     """The certificate for a server that asks for one, with its private key unless that has a file of its own."""
     client_private_key_file: str | None = None
@@ -67,18 +67,18 @@ class Registration:
     """A location together with the incarnation that offers it.
 
     The replacement of a dead process offers the same location under a new incarnation. A client with a connection to
-    the old process must then drop it, and not wait for the back-off of its reconnects.
+    the old process must then drop it, and not wait for the backoff of its reconnects.
     """
 
     location: Location
     incarnation: int = 0
-    """0 for a process that the cluster did not start."""
+    """The incarnation of the process; 0 for a process that the cluster did not start."""
     tls: ClientTls = field(default_factory=ClientTls)
-    """In effect with `use_tls`."""
+    """The TLS files for clients, which apply if the location has `use_tls`."""
     is_static: bool = False
-    """It stays registered even while it does not serve."""
+    """Whether the location stays registered even while it does not serve."""
     is_local: bool = False
-    """Only this machine can reach it, so it is not written into a store that other machines share."""
+    """Whether only this machine can reach the location. It is then not written into a shared store."""
 
     def __hash__(self) -> int:
         return hash(self.location)

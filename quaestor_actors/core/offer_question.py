@@ -1,18 +1,18 @@
-"""What a supervisor asks the balancers while it replaces processes that clients use."""
+"""The questions that a supervisor asks the balancers while it replaces processes that clients use."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
-MOST_REPLACED = 16
-"""So many members stand for all of their agent in a question."""
+MAX_REPLACED_ADDRESSES = 16
+"""The maximum number of replaced members in a question; they stand for all members of their agent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OfferQuestion(Crossing):
-    """Do clients find this location wherever they find those that it replaces?
+class OfferQuestion(WireMessage):
+    """The question whether clients find a new location wherever they find the locations that it replaces.
 
     The answer is an *objection*: a text that says where they do not, or an empty one.
     """
@@ -24,26 +24,26 @@ class OfferQuestion(Crossing):
     """The addresses of the processes that may stop afterwards."""
 
 
-Place = tuple[str, str]
+ServiceAddress = tuple[str, str]
 """A service, and the address of one of its locations."""
 
-DEPARTED = ""
+DEPARTED_MEMBERS_ADDRESS = ""
 """The address that stands for the recent calls of all members that have left a service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CountedCalls(Crossing):
-    """What one balancer has counted at a place. All is 0 for a location that it does not know."""
+class CountedCalls(WireMessage):
+    """The calls that one balancer has counted for a location. All counts are 0 if it does not know the location."""
 
     service: str
     address: str
     source: str = ""
-    """The balancer. Each one counts from its own start, so only numbers of the same one can be subtracted."""
+    """The balancer that has counted. Each counts from its own start, so only its own numbers can be subtracted."""
     total: tuple[int, int] = (0, 0)
-    """The calls that have ended, and those of them that have failed."""
+    """The number of calls that have ended, and the number of those that have failed."""
     ejected_for: tuple[int, int] | None = None
-    """The same of the calls for which the location is ejected; None: it is not."""
+    """The ended and the failed calls because of which the location is ejected; None: it is not ejected."""
     is_from_server: bool = False
-    """All balancers count the same calls. Otherwise each host counts those of its own clients."""
+    """Whether all balancers count the same calls. Otherwise each host counts those of its own clients."""
     has_affinity: bool = False
-    """The members of the service get different kinds of calls."""
+    """Whether the members of the service get different kinds of calls."""

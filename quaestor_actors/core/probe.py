@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
-from quaestor_actors.core.placeholders import PORT
+from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 
 
 class ProbeKind(StrEnum):
@@ -30,20 +30,20 @@ class ProbeSpec:
 
     kind: ProbeKind = ProbeKind.GRPC
     path: str = "/"
-    """Kind `http`: the path, on the member's own port."""
+    """The path that an `http` check requests, on the member's own port."""
     command: str = ""
-    """Kind `exec`: the command, split as a shell does. `{HostName}` and `{Port}` stand for the member's own."""
+    """The command of an `exec` check, split as in a shell. It may contain `{HostName}` and `{Port}`."""
     interval_s: float | None = None
     """The time between two checks; None: the cluster's `heartbeat_interval_s`."""
     timeout_s: float | None = None
     """The deadline of one check; None: the cluster's `response_timeout_s`."""
     failure_threshold: int = 1
-    """How many failed checks in a row make a member unhealthy. It is undiscoverable after the first."""
+    """The number of failed checks in a row that make a member unhealthy. It is undiscoverable after the first."""
     busy_s: float = 600.0
-    """Kind `grpc`: a busy member that answers no check for this long is unhealthy."""
+    """The seconds after which a busy member that answers no `grpc` check is unhealthy."""
 
 
-def can_tell_apart(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:
+def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:
     """Return whether a health check can ask one of two processes that share a port.
 
     Args:
@@ -51,5 +51,5 @@ def can_tell_apart(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> 
         environment: The variables of the agent. A command gets them, too.
     """
     if probe.kind is ProbeKind.EXEC:
-        return any(PORT in text for text in (probe.command, *(value for _, value in environment)))
+        return any(PORT_PLACEHOLDER in text for text in (probe.command, *(value for _, value in environment)))
     return probe.kind is not ProbeKind.NONE

@@ -14,22 +14,22 @@ class RestartType(StrEnum):
     """Which ends of a process lead to a restart."""
 
     PERMANENT = "permanent"
-    """Every end."""
+    """The process is restarted after every end."""
     TRANSIENT = "transient"
-    """An abnormal end: an exit code other than 0, or a signal that the supervisor did not send."""
+    """It is restarted after an exit code other than 0, or after a signal that the supervisor did not send."""
     TEMPORARY = "temporary"
-    """None."""
+    """The process is never restarted."""
 
 
 class Strategy(StrEnum):
     """Which other processes restart together with one that ended."""
 
     ONE_FOR_ONE = "one_for_one"
-    """None."""
+    """No other process restarts."""
     ONE_FOR_ALL = "one_for_all"
-    """All the others."""
+    """All other processes restart."""
     REST_FOR_ONE = "rest_for_one"
-    """Those after it, in the order of the specification."""
+    """The processes after the one that ended restart, in the order of the specification."""
 
 
 class AutoShutdown(StrEnum):
@@ -47,25 +47,25 @@ class Intensity:
     limit: int
     period_s: float
 
-    def recent(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
-        """Return the restarts that still count."""
+    def filter_recent(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
+        """Return the times of the restarts that are within the period."""
         return tuple(at for at in restarts if at > now - self.period_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backoff:
-    """Pauses between restarts: none before the first, then `initial_s`, growing by `factor` up to `cap_s`."""
+    """The delays between restarts: none before the first, then `initial_s`, growing by `factor` up to `cap_s`."""
 
     initial_s: float = 0.5
     factor: float = 2.0
     cap_s: float = 30.0
     jitter: float = 0.1
-    """The part by which chance changes a pause. So processes that failed together do not restart together."""
+    """The fraction by which a delay varies at random, so processes that failed together do not restart together."""
     stable_s: float = 30.0
-    """After this time of serving, earlier failures no longer count."""
+    """The seconds of serving after which earlier failures no longer count."""
 
-    def delay_s(self, failures: int, draw: float = 0.5) -> float:
-        """Return the pause before the restart after so many failures in a row.
+    def compute_delay_s(self, failures: int, draw: float = 0.5) -> float:
+        """Return the delay before the restart after a number of failures in a row.
 
         Args:
             failures: at least 1, with the latest one.
@@ -75,27 +75,30 @@ class Backoff:
             return 0.0
         # Beyond this exponent every sensible cap is reached; 2.0 ** 2000 would overflow.
         exponent = min(failures - 2, 64)
-        return min(self.cap_s, self.initial_s * self.factor**exponent) * vary(self.jitter, draw)
+        return min(self.cap_s, self.initial_s * self.factor**exponent) * compute_jitter_factor(self.jitter, draw)
 
 
-def vary(part: float, draw: float) -> float:
-    """Return a factor from 1 - part to 1 + part, by a random number from 0 to 1."""
-    return 1.0 + part * (2.0 * draw - 1.0)
+def compute_jitter_factor(fraction: float, draw: float) -> float:
+    """Return a factor from 1 - fraction to 1 + fraction, given a random number from 0 to 1."""
+    return 1.0 + fraction * (2.0 * draw - 1.0)
 
 
-def own_draw(draw: float, name: str) -> float:
+def derive_random_for_name(draw: float, name: str) -> float:
     """Return a random number from 0 to 1 for one name, derived from a number that several of them share."""
     return (draw + zlib.crc32(name.encode()) / 2**32) % 1.0
 
 
-TAKEOVER_GAP_S = 10.0
-"""Longer than each pause before a restart. A process that has lived for so long, or as long as a lease, has worked."""
+MAX_TAKEOVER_GAP_S = 10.0
+"""The longest gap between two takeovers of one series.
+
+It exceeds every delay before a restart. A process that has lived this long, or as long as a lease, has worked.
+"""
 CRASH_LOOP_TAKEOVERS = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Takeovers:
-    """A series of processes, each of which went on with a lease soon after the one before. Times are seconds.
+    """A series of processes, each of which inherited a lease soon after the previous one. Times are seconds.
 
     Each renews the lease before it knows which keys are outdated. If all crash, those keys would stay for ever.
     """
@@ -106,15 +109,15 @@ class Takeovers:
 
     @property
     def duration_s(self) -> float:
-        """How long the series has lasted."""
+        """The seconds from the first to the last takeover of the series."""
         return self.last_at - self.first_at
 
     def add(self, now: float, ttl_s: float) -> Takeovers:
         """Return the series with one more process. After a longer gap, or a reboot, a new series begins."""
-        if self.count and 0 <= now - self.last_at <= min(ttl_s, TAKEOVER_GAP_S):
+        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_TAKEOVER_GAP_S):
             return Takeovers(self.count + 1, self.first_at, now)
         return Takeovers(1, now, now)
 
     def is_crash_loop(self, ttl_s: float) -> bool:
-        """Return whether so many have kept the lease alive for longer than it would have lasted without them."""
+        """Return whether many processes in a row have kept the lease alive for longer than its TTL."""
         return self.count >= CRASH_LOOP_TAKEOVERS and self.duration_s > ttl_s

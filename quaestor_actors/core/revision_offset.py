@@ -11,14 +11,14 @@ import re
 from quaestor_actors.core.store import Deleted, KeyValue
 
 NO_REVISION = -1
-"""No key has this revision, so a condition on it fails."""
+"""A revision that no key has, so a condition on it fails."""
 
-_NUMBER = re.compile("[0-9]{1,18}")
+_OFFSET_PATTERN = re.compile("[0-9]{1,18}")
 
 
 def read_offset(entry: KeyValue | Deleted | None) -> int:
     """Return the offset in a key; 0: the key is missing, or another program has overwritten it."""
-    return int(entry.value) if isinstance(entry, KeyValue) and _NUMBER.fullmatch(entry.value) else 0
+    return int(entry.value) if isinstance(entry, KeyValue) and _OFFSET_PATTERN.fullmatch(entry.value) else 0
 
 
 def to_revision(number: int, offset: int) -> int:
@@ -30,7 +30,7 @@ def choose_offset(now: float, highest: int) -> int:
     """Return the offset for a restore: the time in microseconds, unless a number is known to be higher.
 
     The numbers that were handed out between a backup and the loss are unknown. But no etcd makes a million changes a
-    second, so they are below the present time, whether they have counted from 1 or from an earlier restore.
+    second, so they are below the current time, whether they have counted from 1 or from an earlier restore.
 
     Args:
         now: seconds since the epoch.

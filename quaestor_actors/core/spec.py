@@ -52,34 +52,34 @@ class ShutdownAction(StrEnum):
     """What happens to an agent's members when the cluster is shut down."""
 
     NONE = "none"
-    """They go on running, and the next start of the cluster adopts them."""
+    """The members keep running, and the next start of the cluster adopts them."""
     KILL = "kill"
-    """They get the polite signal, and SIGKILL at the deadline."""
+    """The members get the stop signal, and SIGKILL at the deadline."""
 
 
 class ApplyChanges(StrEnum):
     """When a changed configuration takes effect."""
 
     AUTOMATIC = "automatic"
-    """As soon as its files are saved."""
+    """A change takes effect as soon as its files are saved."""
     MANUAL = "manual"
-    """When an operator applies it."""
+    """A change takes effect when an operator applies it."""
 
 
 class FailedChange(StrEnum):
-    """What follows if a new process fails with a changed configuration."""
+    """The reaction when a new process fails with a changed configuration."""
 
     ROLL_BACK = "roll_back"
     """The last good configuration is in force again."""
     PAUSE = "pause"
-    """Members that have taken on the new one keep it, until an operator decides."""
+    """Members that already have the new configuration keep it, until an operator decides."""
 
 
 class IncidentKind(StrEnum):
-    """The kinds of incidents that people hear of."""
+    """The kinds of incidents that receivers are notified of."""
 
     GIVEN_UP = "given_up"
-    """The cluster no longer tries to start a member, an agent or an actor, or ends itself because of one."""
+    """The cluster no longer tries to start a member, an agent or an actor, or stops because of one."""
     UNHEALTHY = "unhealthy"
     """A member or an actor does not serve, or fails again and again."""
     HOST_LOST = "host_lost"
@@ -95,21 +95,21 @@ class IncidentKind(StrEnum):
 
 
 class MissedRuns(StrEnum):
-    """What follows if a job could not run at its time, because the cluster or the machine did not run."""
+    """The policy for runs that a job missed because the cluster or the machine was down."""
 
     SKIP = "skip"
     CATCH_UP = "catch_up"
-    """It runs once as soon as it can, however many times it has missed."""
+    """The job runs once as soon as it can, however many runs it has missed."""
 
 
 class OverlappingRuns(StrEnum):
-    """What follows if a job is due while it still runs."""
+    """The policy for a job that is due while it still runs."""
 
     SKIP = "skip"
     QUEUE = "queue"
-    """One more run follows when the present one has ended."""
+    """One more run follows when the current one has ended."""
     REPLACE = "replace"
-    """The present run is stopped, and the next one follows."""
+    """The current run is stopped, and the next one follows."""
 
 
 class Condition(StrEnum):
@@ -130,10 +130,10 @@ class RestartSpec:
     type: RestartType = RestartType.PERMANENT
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: Intensity | None = None
-    """For all members of the agent together; None: only the limit of failed starts of each member counts."""
+    """The restart limit for all members together; None: only each member's limit of failed starts counts."""
     backoff: Backoff = field(default_factory=Backoff)
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
-    """Stops the agent in order when members have done their work. Every member is significant."""
+    """The rule that stops the agent in order when members have done their work. Every member is significant."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,11 +141,11 @@ class StopSpec:
     """How a member is stopped."""
 
     signal: str = "SIGTERM"
-    """The polite signal."""
+    """The name of the stop signal."""
     drain_s: float = 10.0
-    """How long requests may take after the deregistration, before the signal is sent; 0: the signal is sent at once."""
+    """The seconds that requests may take between deregistration and the stop signal; 0: the signal comes at once."""
     deadline_s: float | None = None
-    """From the signal to SIGKILL; None: the cluster's `shutdown_deadline_s`."""
+    """The seconds from the stop signal to SIGKILL; None: the cluster's `shutdown_deadline_s`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,12 +157,14 @@ class RecyclingSpec:
     memory_bytes: int = 0
     """The resident memory above which an idle member is replaced; 0 means never."""
     max_unavailable: int = 1
-    """How many members may be away at the same time because of recycling or a changed specification."""
+    """The number of members that may be down at once for recycling or a changed specification."""
     max_surge: int | None = None
-    """How many members may have a successor that serves before they end; 0: they end first; None: `core.agent.rules`
-    decides."""
+    """The number of members that may have a successor that serves before they end.
+
+    0: they end first; None: `core.agent.rules` decides.
+    """
     settle_s: float = 5.0
-    """How long the first member with a changed specification must serve before the others follow."""
+    """The seconds that the first member with a changed specification must serve before the others follow."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,9 +172,9 @@ class OutputSpec:
     """The log file with a member's standard output and error."""
 
     max_bytes: int = 10_000_000
-    """The size at which it is rotated; 0 means never."""
+    """The size at which the log file is rotated; 0 means never."""
     files: int = 5
-    """How many rotated files are kept."""
+    """The number of rotated files that are kept."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,13 +182,13 @@ class JobSpec:
     """When a job runs."""
 
     schedule: str | None = None
-    """The five fields of cron; None: it runs only when an operator asks."""
+    """The five fields of cron; None: the job runs only when an operator asks."""
     time_zone: str | None = None
     """A name of the IANA database; None: the zone of the machine."""
     missed: MissedRuns = MissedRuns.SKIP
     overlapping: OverlappingRuns = OverlappingRuns.SKIP
     max_run_s: float | None = None
-    """A run that takes longer is stopped, and has failed; None: there is no limit."""
+    """The seconds after which a run is stopped and counts as failed; None: there is no limit."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -210,7 +212,7 @@ class Floating:
 
     @property
     def slots(self) -> list[Slot]:
-        """Its members."""
+        """The slots of the agent, one for each member."""
         return [Slot(self.agent, number) for number in range(1, self.count + 1)]
 
 
@@ -223,89 +225,91 @@ class AgentSpec:
 
     agent_type: str
     executable: str | None = None
-    """Absolute path; None for the built-in balancer, and for services that run outside the cluster."""
+    """The program's absolute path; None for the built-in balancer, and for services that run outside the cluster."""
     arguments: str = ""
     """The command line as one string, split as a shell does. `{HostName}` and `{Port}` stand for the member's own."""
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
-    """`{HostName}` and `{Port}` stand for the member's own. It may hold secrets, so it is in no log."""
+    """The variables, in which `{HostName}` and `{Port}` are replaced. They may hold secrets, so no log has them."""
     process_count: int = 1
-    """On each of its hosts; for a floating agent, on all hosts together."""
+    """The number of members on each of the agent's hosts; for a floating agent, on all hosts together."""
     hosts: tuple[str, ...] = ()
-    """The names of the hosts that it runs on; none: all hosts of the cluster."""
+    """The names of the hosts that run the agent; empty: all hosts of the cluster."""
     floating: Floating | None = None
     """How its members are placed on hosts; None: it does not float, and each of its hosts runs all members."""
     numbers: tuple[int, ...] | None = None
-    """The members that run on this host; None: all. A floating agent begins with none, and gets them later."""
+    """The numbers of the members on this host; None: all. A floating agent begins with none, and gets them later."""
     tokens: tuple[int, ...] = ()
     """For a floating agent, the fencing token of each of `numbers`. It is greater than the one of the host before."""
     ports: tuple[int, ...] = ()
-    """One for each member; none: every start takes a free port."""
+    """The port of each member; empty: every start takes a free port."""
     host_name: str = "localhost"
     use_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
-    """In effect with `use_tls`."""
+    """The TLS files for connections to the members, which apply with `use_tls`."""
     service_names: tuple[str, ...] = ()
-    """Each is health-checked and registered; none: the health of the whole server (`""`) is checked."""
+    """The services to health-check and register; empty: the health of the whole server (`""`) is checked."""
     working_directory: str | None = None
-    """None: the folder in which the cluster was launched."""
+    """The directory in which members start; None: the one in which the cluster was launched."""
     user: str | None = None
-    """Name or number; None: the user that launched the cluster. Only root can start members as another user."""
+    """The user's name or number; None: the launcher's user. Only root can start members as another user."""
     umask: int | None = None
     rlimits: tuple[tuple[str, int], ...] = ()
     """Soft and hard limits by their names in getrlimit(2), in lower case without `RLIMIT_`, e.g. `nofile`."""
     output: OutputSpec = field(default_factory=OutputSpec)
     probe: ProbeSpec = field(default_factory=ProbeSpec)
     startup_deadline_s: float = 8.0
-    """How long a process may take from its start until it serves."""
+    """The seconds that a process may take from its start until it serves."""
     start_concurrency: int | None = None
-    """How many members may be starting at the same time; None: four for each processor."""
+    """The number of members that may be starting at the same time; None: four for each CPU."""
     depends_on: tuple[tuple[str, Condition], ...] = ()
     """Agents by type, each with the condition that it must meet before a member of this one starts."""
     restart: RestartSpec = field(default_factory=RestartSpec)
     stop: StopSpec = field(default_factory=StopSpec)
     recycling: RecyclingSpec = field(default_factory=RecyclingSpec)
     essential: bool = False
-    """If the agent gives up, the cluster ends with exit code 1."""
+    """Whether the cluster exits with code 1 if the agent gives up."""
     significant: bool = False
-    """Counts in the cluster's `auto_shutdown`."""
+    """Whether the agent counts for the cluster's `auto_shutdown`."""
     exclude_from_registry: bool = False
     shutdown_action: ShutdownAction = ShutdownAction.NONE
     release: str | None = None
     """The target of the link through which the configuration and its programs are reached; None: there is no link."""
     places: tuple[str, ...] = field(default=(), compare=False)
-    """The places in which its program may appear, the best first, if it was missing when the configuration was read."""
+    """The paths at which the program may appear, best first, if it was missing when the configuration was read."""
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """With `release`: the links in the path of the configuration, the last one first, each with the folder behind it
-    when the configuration was read."""
+    """The symbolic links in the path of the configuration, the last one first; set together with `release`.
+
+    Each has the target that it had when the configuration was read.
+    """
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """The variables from `envFile`. They reach the members unchanged, and nothing shows their values."""
     missing_env_file: str | None = None
     """An `envFile` that was missing when the configuration was read. No member starts without it."""
     job: JobSpec | None = None
-    """When its one member runs; None: it is a service, whose members run all the time."""
+    """The schedule of the agent's one member; None: the agent is a service, whose members run all the time."""
     memory_limit_bytes: int | None = None
-    """The most memory of each member with all its children; None: no limit."""
+    """The memory limit of each member with all its children; None: no limit."""
     cpu_limit: float | None = None
-    """The most processors that each member with all its children keeps busy, e.g. 0.5; None: no limit."""
+    """The number of CPUs that each member with all its children may use, e.g. 0.5; None: no limit."""
     limit_places: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The keys of these two limits, each with its place in the file. Only a launcher knows whether it may set them."""
+    """The keys of the memory and CPU limits, each with its place in the file. Only a launcher knows if they work."""
     never_run_twice: bool = False
-    """A member's process ends before its next one starts, because both would use the same data."""
+    """Whether a member's process must end before its next one starts, because both would use the same data."""
     max_run_s: float | None = None
-    """How long a one-off step may run in a change; None: the default. A job has its limit in `job`."""
+    """The seconds that a one-off step may run in a change; None: the default. A job has its limit in `job`."""
     step_digest: str = field(default="", compare=False)
-    """Of a floating one-off step: equal on all hosts that share its run. Empty: the agent is no such step."""
+    """The digest of a floating one-off step, equal on all hosts that share its run; empty for other agents."""
     is_program_found: bool = field(default=False, compare=False)
-    """Of etcd: the user has named no program, so each start chooses one, which need not be `executable`."""
+    """Whether the user named no etcd program, so that each start chooses one, which need not be `executable`."""
 
     @property
     def is_builtin_balancer(self) -> bool:
-        """True if this agent is the balancer actor of the tree, and has no processes."""
+        """Whether this agent is the balancer actor of the tree, and has no processes."""
         return self.agent_type == LOAD_BALANCER and self.executable is None
 
     @property
     def has_limits(self) -> bool:
-        """True if each member needs a control group of its own."""
+        """Whether each member needs a control group of its own."""
         return self.memory_limit_bytes is not None or self.cpu_limit is not None
 
     @property
@@ -321,24 +325,24 @@ class AgentSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorSpec:
-    """A user actor, in the tree of each host that it runs on; `core.tree.user_actor_hosts` decides which these are."""
+    """A user actor, in the tree of each of its hosts; `core.tree.user_actor_hosts` decides which these are."""
 
     name: str
     class_name: str
     """`package.module:Class`, a subclass of `quaestor_actors.actor.Actor`."""
     folder: str | None = None
-    """The last folder in which its module is searched; None: there is no such folder."""
+    """The last directory in which the actor's module is searched; None: there is no such directory."""
     settings: Mapping[str, Any] = field(default_factory=dict, repr=False, hash=False)
     """The arguments of the class, by name: text, numbers, booleans, lists and mappings. They may hold secrets."""
     hosts: tuple[str, ...] = ()
-    """The names of the hosts that it runs on; none: all hosts with the capabilities that it requires."""
+    """The names of the hosts that run the actor; empty: all hosts with the capabilities that it requires."""
     requires: tuple[str, ...] = ()
     """The capabilities that a host must have. Without `hosts` in the cluster they have no effect."""
     restart: RestartType = RestartType.PERMANENT
     intensity: Intensity | None = None
-    """With more restarts than this, it is given up; None: there is no limit."""
+    """The restart limit beyond which the actor is given up; None: there is no limit."""
     essential: bool = False
-    """If it is given up, the cluster ends on this host, with exit code 1."""
+    """Whether the cluster exits on this host, with code 1, if the actor is given up."""
     release: str | None = None
     """The target of the link through which the configuration and its programs are reached; None: there is no link."""
 
@@ -361,7 +365,7 @@ class DnsSpec:
 
     port: int
     host: str = "127.0.0.1"
-    """A local address, or a name for it."""
+    """The local address to listen on, or a name for it."""
     domain: str = "quaestor"
     """The domain below which the services are."""
 
@@ -371,17 +375,17 @@ class ServiceSpec:
     """How the calls of one service are balanced."""
 
     name: str
-    """As in xDS: `Greeter`, or `prod/Greeter` in the scope `prod`."""
+    """The name of the service as in xDS: `Greeter`, or `prod/Greeter` in the scope `prod`."""
     affinity_key: str | None = None
     """A metadata key in lower case. Calls with the same value go to the same member."""
     same_host_first: bool = False
-    """Calls go to members on the client's host until those are full."""
+    """Whether calls go to members on the client's host until those are full."""
     slow_start_s: float = 0.0
     """The time in which a new member's share of the calls grows to that of the others."""
     request_capacity: int | None = None
     """The capacity of each member that reports none. With it, `DiscoverTopServices` offers such members."""
     xds_retries: int = 4
-    """How often a client of xDS repeats a call at most. gRPC allows no more than 4."""
+    """The maximum number of times that an xDS client repeats a call. gRPC allows no more than 4."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -391,24 +395,24 @@ class BalancerSpec:
     host_name: str = "localhost"
     port: int = 5150
     frontends: int = 1
-    """Processes that share the port. Each answers by itself, and reports to the others which locations it assigns."""
+    """The number of processes that share the port. Each answers by itself, and tells the others its hand-outs."""
     certificate: str | None = None
     private_key_file: str | None = None
     enforce_mutual_tls: bool = False
     ca_certificate_file: str | None = None
-    """The authority that signs trusted clients and services, unless an agent names another one; None: the system's."""
+    """The CA that signs trusted clients and services, unless an agent names another one; None: the system's."""
     response_timeout_s: float = 2.0
-    """A location that does not answer within this time is left out of the answers."""
+    """The seconds within which a location must answer, or it is left out of the answers."""
     recently_used_timeout_s: float = 5.0
-    """A location that was assigned within this time ranks behind the others."""
+    """The seconds for which a location ranks behind the others after it was assigned."""
     ranking: str = "least_loaded"
     """The ranking: `least_loaded`, `original`, an entry point's name, or `package.module:Class`."""
     load_report_max_age_s: float = 60.0
-    """The load of a location counts as unknown if its last report is older than this."""
+    """The age of a location's last report beyond which its load counts as unknown."""
     xds: XdsSpec | None = None
     dns: DnsSpec | None = None
     agents: tuple[AgentSpec, ...] = ()
-    """`Worker` agents are the registry if there is no other one; a `KeyValueStore` agent selects etcd."""
+    """The agents of the balancer's file. `Worker`s are the registry if there is no other; `KeyValueStore` is etcd."""
     services: tuple[ServiceSpec, ...] = ()
     """The services with settings of their own."""
 
@@ -425,13 +429,13 @@ class StoreSpec:
     """Host and port of each of its members; the first one that answers is used."""
     use_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
-    """In effect with `use_tls`."""
+    """The TLS files for connections to etcd, which apply with `use_tls`."""
     user: str | None = None
-    """None: the user that the environment names, if any."""
+    """The etcd user; None: the user that the environment names, if any."""
     password_file: str | None = None
-    """Absolute path; the file is read at each authentication. None: the environment has the password."""
+    """The absolute path of the password file, read at each authentication; None: the environment has the password."""
     lease_ttl_s: float = 10.0
-    """The registrations of a host that has failed vanish after this time."""
+    """The seconds after which the registrations of a failed host vanish."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -440,7 +444,7 @@ class MetricsSpec:
 
     port: int
     host: str = "127.0.0.1"
-    """A local address, or a name for it."""
+    """The local address to listen on, or a name for it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -449,18 +453,18 @@ class ApiSpec:
 
     port: int
     host: str = "127.0.0.1"
-    """A local address, or a name for it."""
+    """The local address to listen on, or a name for it."""
     host_names: tuple[str, ...] = ()
-    """The names, besides `host`, by which clients may reach it."""
+    """The names, besides `host`, by which clients may reach the API."""
     certificate: str | None = None
-    """None: plain text."""
+    """The file with the server's certificate; None: the API uses no TLS."""
     private_key_file: str | None = None
     tokens_file: str | None = None
-    """Absolute path. None: only the cluster's own token is valid."""
+    """The absolute path of the tokens file; None: only the cluster's own token is valid."""
 
     @property
     def url(self) -> str:
-        """The beginning of each address of the API."""
+        """The base URL of the API."""
         return f"http{'s' if self.certificate else ''}://{join_address(self.host, self.port)}"
 
 
@@ -471,7 +475,7 @@ class WebhookSpec:
     url: str = field(repr=False)
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     body: Any = field(default=None, repr=False, hash=False)
-    """Plain data, sent as JSON; None: the message's own document."""
+    """The request body as plain data, sent as JSON; None: the message's own document."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -484,14 +488,14 @@ class MailSpec:
     sender: str
     to: tuple[str, ...]
     user: str | None = None
-    """None: the server wants no login."""
+    """The user at the SMTP server; None: the server needs no login."""
     password: str = field(default="", repr=False)
-    """`{secret:NAME}`."""
+    """The placeholder of the password: `{secret:NAME}`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiverSpec:
-    """Somebody who hears of incidents, in one of three ways."""
+    """A receiver of incidents: a program, a webhook or a mailbox."""
 
     name: str
     program: tuple[str, ...] = ()
@@ -504,12 +508,12 @@ class ReceiverSpec:
     agents: tuple[str, ...] = ()
     """The agents and actors whose incidents count; none: all incidents."""
     unhealthy_s: float = 60.0
-    """How long something must be unhealthy, lost or away before it counts."""
+    """The seconds for which something must be unhealthy, lost or down before it is an incident."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostSpec:
-    """One of several machines that are one cluster."""
+    """One of the machines of a cluster that has several."""
 
     name: str
     address: str
@@ -531,49 +535,51 @@ class ClusterSpec:
     allowed_networks: tuple[str, ...] = ()
     """The networks that may connect to the ports of actors, besides the hosts themselves, e.g. `10.0.0.0/24`."""
     cookie_file: str | None = None
-    """Absolute path. All hosts have the same cookie. A cookie in the environment comes first; without either, a single
-    machine makes its own."""
+    """The absolute path of the cookie file. All hosts have the same cookie.
+
+    A cookie in the environment comes first; without either, a single machine makes its own.
+    """
     heartbeat_interval_s: float = 30.0
     """The period of regular health checks. They back up the changes that services report themselves."""
     response_timeout_s: float = 5.0
     """The deadline of one health check."""
     shutdown_deadline_s: float = 45.0
-    """From the polite signal to SIGKILL; 0 kills at once."""
+    """The seconds from the stop signal to SIGKILL; 0 kills at once."""
     startup_retries: int = 25
-    """How many failed starts in a row a member may have before it is given up."""
+    """The number of failed starts in a row that a member may have before it is given up."""
     strategy: Strategy = Strategy.ONE_FOR_ONE
-    """Which agents restart together with one that gave up."""
+    """The rule for which agents restart together with one that gave up."""
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=0, period_s=60.0))
-    """An agent that gave up restarts. With more such restarts than this, it stays failed."""
+    """The limit on restarts of agents that gave up. Beyond it, such an agent stays failed."""
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
-    """Stops the cluster in order, with exit code 0, when significant agents have done their work."""
+    """The rule that stops the cluster in order, with exit code 0, when significant agents have done their work."""
     log_level: str = "info"
     """The level of the system's own log: `debug`, `info`, `warning` or `error`."""
     agents: tuple[AgentSpec, ...] = ()
     actors: tuple[ActorSpec, ...] = ()
     """All user actors, of all hosts."""
     balancer: BalancerSpec | None = None
-    """None: this cluster has no built-in balancer."""
+    """The built-in balancer; None: this cluster has none."""
     static_agents: tuple[AgentSpec, ...] = field(default=())
     """Services that run outside the cluster. The registry has them for as long as no store answers."""
     stores: tuple[StoreSpec, ...] = ()
-    """The first one that answers holds the registry; none: the registry is in the memory of this cluster."""
+    """The etcds, of which the first that answers holds the registry; empty: it is in this cluster's memory."""
     metrics: MetricsSpec | None = None
-    """None: the cluster serves no metrics."""
+    """The metrics endpoint; None: the cluster serves no metrics."""
     digest: str = field(default="", compare=False)
     """The digest of the configuration files, the same on every host; empty: the specification comes from no file."""
     scaled: tuple[tuple[str, int], ...] = field(default=(), compare=False)
     """Agents that an operator has scaled by hand, each with its number of members in the files."""
     lacks: tuple[str, ...] = field(default=(), compare=False)
-    """One sentence for each program, folder or user that this machine lacked when the configuration was read."""
+    """One sentence for each program, directory or user that this machine lacked when the configuration was read."""
     apply_changes: ApplyChanges = ApplyChanges.AUTOMATIC
     failed_change: FailedChange = FailedChange.ROLL_BACK
     origin: Configuration | None = field(default=None, compare=False, repr=False)
-    """The files from which it was read; None: it comes from no file, or the history does not need them."""
+    """The files of this specification; None: it comes from no file, or the history does not need them."""
     api: ApiSpec | None = None
-    """None: the cluster has no HTTP API."""
+    """The HTTP API; None: the cluster has none."""
     notify: tuple[ReceiverSpec, ...] = ()
-    """Those who hear of incidents."""
+    """The receivers that are notified of incidents."""
 
     @property
     def one_off_steps(self) -> frozenset[str]:
@@ -584,5 +590,5 @@ class ClusterSpec:
 
     @property
     def has_other_hosts(self) -> bool:
-        """True if this machine is one of several."""
+        """Whether this machine is one of several."""
         return len(self.hosts) > 1

@@ -17,7 +17,7 @@ NO_LEASE = 0
 
 
 class StoreError(QuaestorError):
-    """An operation on a store failed; the message says why, for people."""
+    """An operation on a store failed; the message gives a human-readable reason."""
 
 
 class StoreUnavailableError(StoreError):
@@ -25,11 +25,11 @@ class StoreUnavailableError(StoreError):
 
 
 class StoreFullError(StoreUnavailableError):
-    """The store has no room, and refuses all changes until an operator has made some."""
+    """The store is out of space, and refuses all changes until an operator has freed some."""
 
 
 class StoreDeniedError(StoreError):
-    """The store refuses the user or the request. It will go on refusing until an operator has corrected the cause."""
+    """The store refuses the user or the request, and keeps refusing until an operator has corrected the cause."""
 
 
 class LeaseNotFoundError(StoreError):
@@ -59,7 +59,7 @@ class Listing:
 
     revision: int
     entries: tuple[KeyValue, ...]
-    """Sorted by key."""
+    """The keys with their values, sorted by key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,7 +74,7 @@ class Deleted:
 class WatchBatch:
     """Changes in the order of their revisions. The changes of one transaction are always in one batch.
 
-    The first batch of a watch is empty. It confirms the watch, and has the store's present revision. If the watch was
+    The first batch of a watch is empty. It confirms the watch, and has the store's current revision. If the watch was
     to begin more than one revision later than that, the store has lost data.
     """
 
@@ -127,7 +127,7 @@ class Outcome:
     succeeded: bool
     """Whether all conditions held, and the operations took effect."""
     revision: int
-    """The store's revision after it."""
+    """The store's revision after the transaction."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,13 +136,13 @@ class LeaseState:
 
     lease: int
     ttl_s: float
-    """The time for which it was granted."""
+    """The seconds for which the lease was granted."""
     remaining_s: float
-    """The time until it ends, unless it is kept alive."""
+    """The seconds until the lease ends, unless it is kept alive."""
 
 
 MAX_OPERATIONS = 128
-"""The most operations in one transaction, and the most conditions: etcd's own limit, unless it was changed."""
+"""The maximum number of operations, and of conditions, in one transaction: etcd's default limit."""
 
 
 class Store(Protocol):
@@ -153,7 +153,7 @@ class Store(Protocol):
 
     @property
     def address(self) -> str:
-        """The server of the present or next call, for people."""
+        """The address of the server of the current or next call, for display."""
 
     async def range(self, prefix: str) -> Listing:
         """Return all keys that begin with the prefix, as of the newest revision (linearizable)."""
@@ -182,7 +182,7 @@ class Store(Protocol):
     def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
         """Yield all changes of keys with the prefix, from a revision on, past changes first.
 
-        A watch goes on until an error ends it, and does not resume by itself. Close it (`aclose`) to end it earlier.
+        A watch continues until an error ends it, and does not resume by itself. Close it (`aclose`) to end it earlier.
 
         Raises:
             CompactedError: the store no longer has the revision.

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from quaestor_actors.core.store import NO_LEASE, Condition, Listing, Operation, WatchBatch
 
 
-def refresh_pause_s(ttl_s: float) -> float:
+def compute_refresh_interval_s(ttl_s: float) -> float:
     """Return the time between two renewals of a lease: a second, or a fifth of a short lease."""
     return min(1.0, ttl_s / 5)
 
@@ -30,7 +30,7 @@ class LeaseHeld:
 
     lease: int
     ttl_s: float
-    """How long the store lets the lease last from now on."""
+    """The seconds for which the store lets the lease last from now on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,12 +45,12 @@ class LeaseFailed:
     """The store gave no answer about the lease."""
 
     reason: str
-    refused: bool = False
-    """The store refuses the request; it will go on refusing until an operator has corrected the cause."""
+    is_refused: bool = False
+    """Whether the store refuses the request. It keeps refusing until an operator has corrected the cause."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Listed:
+class KeysListed:
     """The list of all keys has arrived."""
 
     number: int
@@ -58,7 +58,7 @@ class Listed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Watched:
+class KeyChangesReceived:
     """The watch delivered changes."""
 
     number: int
@@ -66,12 +66,12 @@ class Watched:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Checked:
+class KeysChecked:
     """The answer to `CheckKeys`."""
 
     number: int
     listing: Listing | None
-    """None: the store has not changed."""
+    """All keys; None if the store has not changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,41 +80,41 @@ class FollowingFailed:
 
     number: int
     reason: str
-    compacted: bool = False
-    """The store no longer has the revision from which the watch was to begin."""
-    refused: bool = False
+    is_compacted: bool = False
+    """Whether the store no longer has the revision from which the watch was to begin."""
+    is_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteDone:
-    """A `Write` has succeeded."""
+    """A `WriteKeys` has succeeded."""
 
     lease: int
     """The lease under which the keys were put."""
-    put: tuple[str, ...]
+    put_keys: tuple[str, ...]
     revision: int
     """The revision of the puts; 0 if there were none."""
-    removed: tuple[str, ...]
+    removed_keys: tuple[str, ...]
     """Keys that are no longer under one of our leases."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteFailed:
-    """A `Write` has failed; the store may have made none, some or all of the changes."""
+    """A `WriteKeys` has failed; the store may have made none, some or all of the changes."""
 
     keys: tuple[str, ...]
     reason: str
-    gone: int = NO_LEASE
+    expired_lease: int = NO_LEASE
     """The lease that has ended, if that is the reason."""
-    refused: bool = False
+    is_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreChanged:
-    """A `ChangeStore` was performed, or its conditions did not hold; the watch delivers the present content."""
+    """A `ChangeStore` was performed, or its conditions did not hold; the watch delivers the current content."""
 
     number: int
-    succeeded: bool
+    has_succeeded: bool
     revision: int
 
 
@@ -124,8 +124,8 @@ class ChangeFailed:
 
     number: int
     reason: str
-    refused: bool = False
-    """Whether the store has refused it, so that a repetition does not help."""
+    is_refused: bool = False
+    """Whether the store has refused the change, so that a repetition does not help."""
 
 
 # Requests
@@ -133,35 +133,41 @@ class ChangeFailed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrantLease:
-    """Answer: LeaseHeld or LeaseFailed."""
+    """A request for a new lease, answered by `LeaseHeld` or `LeaseFailed`."""
 
     ttl_s: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeepAlive:
-    """Answer: LeaseHeld, LeaseGone or LeaseFailed."""
+class KeepLeaseAlive:
+    """A request to renew a lease, answered by `LeaseHeld`, `LeaseGone` or `LeaseFailed`."""
 
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Revoke:
-    """No answer: if the request fails, the lease ends by itself."""
+class RevokeLease:
+    """A request to end a lease. It has no answer: if it fails, the lease expires by itself."""
 
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListAll:
-    """Answer: Listed or FollowingFailed. It ends the list or watch before it."""
+class ListAllKeys:
+    """A request to list all keys, answered by `KeysListed` or `FollowingFailed`.
+
+    It ends the previous list or watch.
+    """
 
     number: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchKeys:
-    """Answer: any number of Watched, and FollowingFailed at the end. It ends the list or watch before it."""
+    """A request to watch the keys, answered by any number of `KeyChangesReceived`, and finally `FollowingFailed`.
+
+    It ends the previous list or watch.
+    """
 
     number: int
     from_revision: int
@@ -169,31 +175,37 @@ class WatchKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckKeys:
-    """List all keys beside the watch with this number, which goes on. Answer: Checked or FollowingFailed."""
+    """A request to list all keys while the watch with this number continues.
+
+    It is answered by `KeysChecked` or `FollowingFailed`.
+    """
 
     number: int
     unless_revision: int
-    """If the store still has this revision, nothing is listed."""
+    """The revision at which nothing is listed, if the store still has it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Write:
-    """Delete some keys, then put others under the lease. Answer: WriteDone or WriteFailed."""
+class WriteKeys:
+    """A request to delete some keys, then put others under the lease; answered by `WriteDone` or `WriteFailed`."""
 
     lease: int
     puts: tuple[tuple[str, str], ...]
     """Keys and values, to be written under the lease."""
     removals: tuple[tuple[str, int], ...]
-    """Keys, each with the lease under which it must be to be deleted."""
+    """The keys to delete, each with the lease that it must be under."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeStore:
-    """Change the store in one transaction. Answer: StoreChanged or ChangeFailed; the latter if a put's lease ended."""
+    """A request to change the store in one transaction.
+
+    It is answered by `StoreChanged` or `ChangeFailed`; the latter if a put's lease has ended.
+    """
 
     number: int
     operations: tuple[Operation, ...]
     conditions: tuple[Condition, ...]
 
 
-StoreRequest = GrantLease | KeepAlive | Revoke | ListAll | WatchKeys | CheckKeys | Write | ChangeStore
+StoreRequest = GrantLease | KeepLeaseAlive | RevokeLease | ListAllKeys | WatchKeys | CheckKeys | WriteKeys | ChangeStore

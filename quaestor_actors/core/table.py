@@ -1,4 +1,4 @@
-"""An immutable mapping with cheap changes: a changed copy shares all but one of its parts with the original."""
+"""An immutable mapping with cheap changes: a changed copy shares all but one of its shards with the original."""
 
 from __future__ import annotations
 
@@ -9,61 +9,61 @@ from typing import TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
-_PARTS = 64
-"""With thousands of entries, copying one part and the tuple of parts costs little compared with one large dict."""
+_SHARD_COUNT = 64
+"""The number of shards. With thousands of entries, copying one shard and their tuple costs far less than one dict."""
 
 
-class Table(Mapping[K, V]):
-    """The mapping. Its order is none in particular."""
+class PersistentMap(Mapping[K, V]):
+    """An immutable, unordered mapping whose changed copies share most of their data."""
 
-    __slots__ = ("_parts", "_size")
+    __slots__ = ("_shards", "_size")
 
-    def __init__(self, parts: tuple[dict[K, V], ...] = ({},) * _PARTS, size: int = 0) -> None:
-        """Take the parts; without arguments, the table is empty."""
-        self._parts = parts
+    def __init__(self, shards: tuple[dict[K, V], ...] = ({},) * _SHARD_COUNT, size: int = 0) -> None:
+        """Wrap the given shards; without arguments, the mapping is empty."""
+        self._shards = shards
         self._size = size
 
     def __getitem__(self, key: K) -> V:
         """Return the value of a key."""
-        return self._parts[hash(key) % _PARTS][key]
+        return self._shards[hash(key) % _SHARD_COUNT][key]
 
     def __iter__(self) -> Iterator[K]:
         """Return all keys."""
-        return chain.from_iterable(self._parts)
+        return chain.from_iterable(self._shards)
 
     def __len__(self) -> int:
         """Return the number of entries."""
         return self._size
 
-    def changed(self, key: K, value: V) -> Table[K, V]:
+    def with_entry(self, key: K, value: V) -> PersistentMap[K, V]:
         """Return a copy in which the key has this value."""
-        at = hash(key) % _PARTS
-        part = {**self._parts[at], key: value}
-        return Table(self._with(at, part), self._size + len(part) - len(self._parts[at]))
+        at = hash(key) % _SHARD_COUNT
+        shard = {**self._shards[at], key: value}
+        return PersistentMap(self._replace_shard(at, shard), self._size + len(shard) - len(self._shards[at]))
 
-    def without(self, key: K) -> Table[K, V]:
+    def with_key_removed(self, key: K) -> PersistentMap[K, V]:
         """Return a copy without the key, which must be there."""
-        at = hash(key) % _PARTS
-        part = dict(self._parts[at])
-        del part[key]
-        return Table(self._with(at, part), self._size - 1)
+        at = hash(key) % _SHARD_COUNT
+        shard = dict(self._shards[at])
+        del shard[key]
+        return PersistentMap(self._replace_shard(at, shard), self._size - 1)
 
-    def updated(self, changes: Mapping[K, V | None]) -> Table[K, V]:
+    def with_changes(self, changes: Mapping[K, V | None]) -> PersistentMap[K, V]:
         """Return a copy in which the keys have these values; None: the key is removed, if it is there."""
-        parts = list(self._parts)
+        shards = list(self._shards)
         for key, value in changes.items():
-            at = hash(key) % _PARTS
-            if parts[at] is self._parts[at]:
-                parts[at] = dict(parts[at])
+            at = hash(key) % _SHARD_COUNT
+            if shards[at] is self._shards[at]:
+                shards[at] = dict(shards[at])
             if value is None:
-                parts[at].pop(key, None)
+                shards[at].pop(key, None)
             else:
-                parts[at][key] = value
-        return Table(tuple(parts), sum(map(len, parts)))
+                shards[at][key] = value
+        return PersistentMap(tuple(shards), sum(map(len, shards)))
 
-    def has_same_entries(self, other: Table[K, V]) -> bool:
+    def has_same_entries(self, other: PersistentMap[K, V]) -> bool:
         """Return whether the tables are equal; much faster than `==`."""
-        return self._size == other._size and self._parts == other._parts
+        return self._size == other._size and self._shards == other._shards
 
-    def _with(self, at: int, part: dict[K, V]) -> tuple[dict[K, V], ...]:
-        return (*self._parts[:at], part, *self._parts[at + 1 :])
+    def _replace_shard(self, at: int, shard: dict[K, V]) -> tuple[dict[K, V], ...]:
+        return (*self._shards[:at], shard, *self._shards[at + 1 :])

@@ -1,1 +1,1 @@
-"""Translates the configuration of another tool into ours. Nothing in this room runs anything from its input."""
+"""Translates the configuration of another tool into ours. This package never executes any of its input."""

@@ -1,4 +1,4 @@
-"""What an import finds: agents with their keys, and notes on everything that has no counterpart."""
+"""The result of an import: agents with their keys, and warnings about everything without a counterpart."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quaestor_actors.core.agent.known_programs import recognise_command, recognise_image
-from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
-from quaestor_actors.importing.references import has_marks
-from quaestor_actors.importing.source import Origin, Sources
+from quaestor_actors.importing.references import has_placeholders
+from quaestor_actors.importing.source import Origin, SourceFiles
 
-MOST_AGENTS: Final = 5000
+MAX_AGENTS: Final = 5000
 
-_LONGEST_NAME: Final = 55
-"""Leaves room for a number within the 60 characters of a name."""
+_MAX_NAME_LENGTH: Final = 55
+"""The maximum length of an imported name. It leaves space for a number within the 60 characters of a name."""
 
 Value = str | float | bool | list[str] | dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class ImportedValue:
     """A value, and the line from which it comes."""
 
     value: Value
     origin: Origin | None = None
-    """None: it is a default of the other tool."""
+    """The line of the source; None if the value is a default of the other tool."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Note:
-    """A setting that was left out, or that works in another way here. It has no value, which may be a secret."""
+class TranslationWarning:
+    """A warning that a setting was left out or works differently here. It omits the possibly secret value."""
 
     origin: Origin
     setting: str
@@ -40,8 +40,8 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
-    """An agent waits for a program of the source."""
+class Dependency:
+    """A dependency of an agent on a program of the source."""
 
     program: str
     condition: str
@@ -50,46 +50,46 @@ class Wait:
 
 
 @dataclass(slots=True, eq=False)
-class Agent:
+class ImportedAgent:
     """An agent of the new configuration."""
 
     name: str
     origin: Origin
     program: str = ""
-    """The name by which the source refers to it. Several agents may come from one program."""
+    """The name by which the source refers to the program. Several agents may come from one program."""
     image: str = ""
-    """The image of its container in the source; empty: it has none."""
-    keys: dict[str, Entry] = field(default_factory=dict)
-    variables: dict[str, Entry] = field(default_factory=dict)
-    waits: list[Wait] = field(default_factory=list)
-    notes: list[Note] = field(default_factory=list)
+    """The image of the agent's container in the source; empty if it has none."""
+    keys: dict[str, ImportedValue] = field(default_factory=dict)
+    variables: dict[str, ImportedValue] = field(default_factory=dict)
+    dependencies: list[Dependency] = field(default_factory=list)
+    warnings: list[TranslationWarning] = field(default_factory=list)
 
     def set(self, key: str, value: Value, origin: Origin | None = None) -> None:
         """Give a key its value."""
-        self.keys[key] = Entry(value, origin)
+        self.keys[key] = ImportedValue(value, origin)
 
     def get(self, key: str) -> Value | None:
         """Return the value of a key; None: it has none."""
         return self.keys[key].value if key in self.keys else None
 
-    def note(self, origin: Origin, setting: str, reason: str) -> None:
-        """List a setting that was left out, or that works in another way here."""
-        self.notes.append(Note(origin, setting, reason))
+    def add_warning(self, origin: Origin, setting: str, reason: str) -> None:
+        """Record a warning about a setting that was left out, or that works differently here."""
+        self.warnings.append(TranslationWarning(origin, setting, reason))
 
-    def pause_restarts(self, seconds: float, origin: Origin | None, *, factor: float = 1, longest: float = 0) -> None:
-        """Set the pause between restarts."""
+    def set_backoff(self, seconds: float, origin: Origin | None, *, factor: float = 1, longest: float = 0) -> None:
+        """Set the keys for the backoff between restarts."""
         self.set("backoffInitialSeconds", seconds, origin)
         self.set("backoffFactor", factor)
         self.set("backoffMaxSeconds", max(seconds, longest))
 
     def keep_stopped(self, origin: Origin, setting: str) -> None:
-        """Let the agent run only when somebody asks for it."""
+        """Make the agent run only when an operator starts it."""
         if "schedule" in self.keys:
             self.set("schedule", "manual", origin)
-            self.note(origin, setting, "became schedule: manual, so the job runs only by hand")
+            self.add_warning(origin, setting, "became schedule: manual, so the job runs only by hand")
         else:
             self.set("processCount", 0, origin)
-            self.note(origin, setting, "became processCount: 0; `quaestor scale` starts the agent")
+            self.add_warning(origin, setting, "became processCount: 0; `quaestor scale` starts the agent")
 
     def forbid_successors(self) -> None:
         """Keep a well-known database or queue from getting a second process on its data."""
@@ -102,99 +102,101 @@ class Agent:
         key, value = ("maxSurge", 0) if isinstance(count, int | float) and count > 1 else ("neverRunTwice", True)
         self.set(key, value)
         effect = "a change stops the old process before it starts the new one"
-        self.note(self.origin, self.program, f"looks like {known}, so it got {key}: {str(value).lower()}; {effect}")
+        self.add_warning(
+            self.origin, self.program, f"looks like {known}, so it got {key}: {str(value).lower()}; {effect}"
+        )
 
     def make_job(self, schedule: str, origin: Origin) -> None:
-        """Let the agent run by a schedule, without the keys that only agents with lasting members have."""
+        """Turn the agent into a job with a schedule, and drop the keys that only long-running members have."""
         lasting = ("restart", "probe", "backoff", "stable", "intensity", "period", "ports", "processCount", "recycling")
         for key in [key for key in self.keys if key.startswith((*lasting, "startupWait", "failure", "essential"))]:
             if (given := self.keys.pop(key).origin) and key != "restart":
-                self.note(given, key, "a job has one process for each run, without restarts and health checks")
+                self.add_warning(given, key, "a job has one process for each run, without restarts and health checks")
         self.set("schedule", schedule, origin)
 
 
 @dataclass(slots=True)
-class Import:
+class ImportResult:
     """The result of an import."""
 
-    sources: Sources
+    sources: SourceFiles
     profile: str = ""
     """The NAME of pm2's `env_NAME` that the user has chosen."""
-    kind: str = ""
+    tool: str = ""
     """The name of the tool."""
     name: str = ""
-    """The name that the source has for the whole, or that of its folder."""
-    programs: int = 0
-    """How many programs the source has, with those that became no agent."""
-    agents: list[Agent] = field(default_factory=list)
-    notes: list[Note] = field(default_factory=list)
-    """Those that concern no single agent."""
+    """The name that the source gives to the whole project, or else the name of its directory."""
+    program_count: int = 0
+    """The number of programs in the source, including those that did not become an agent."""
+    agents: list[ImportedAgent] = field(default_factory=list)
+    warnings: list[TranslationWarning] = field(default_factory=list)
+    """The warnings that concern no single agent."""
     differences: list[str] = field(default_factory=list)
-    """What works in another way here although no setting of the source names it."""
-    _names: set[str] = field(default_factory=lambda: {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()})
+    """The descriptions of differences in behaviour that no setting of the source causes."""
+    _taken_names: set[str] = field(default_factory=lambda: {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()})
 
-    def note(self, origin: Origin, setting: str, reason: str) -> None:
-        """List a setting that concerns no single agent."""
-        self.notes.append(Note(origin, setting, reason))
+    def add_warning(self, origin: Origin, setting: str, reason: str) -> None:
+        """Record a warning about a setting that concerns no single agent."""
+        self.warnings.append(TranslationWarning(origin, setting, reason))
 
-    def add(self, name: str, origin: Origin, *, program: str = "") -> Agent:
+    def add_agent(self, name: str, origin: Origin, *, program: str = "") -> ImportedAgent:
         """Return a new agent for a plain program, which ends with the cluster.
 
         Raises:
             ConfigError: there are too many agents.
         """
-        if len(self.agents) == MOST_AGENTS:
-            raise origin.error(f"more than {MOST_AGENTS} agents are too many for one cluster; import a part")
-        stem = plain_name(name) or "program"
+        if len(self.agents) == MAX_AGENTS:
+            raise origin.build_error(f"more than {MAX_AGENTS} agents are too many for one cluster; import a part")
+        stem = sanitize_name(name) or "program"
         own, number = stem, 1
-        while own.lower() in self._names:
+        while own.lower() in self._taken_names:
             number += 1
             own = f"{stem}-{number}"
-        self._names.add(own.lower())
-        agent = Agent(own, origin, program or name)
+        self._taken_names.add(own.lower())
+        agent = ImportedAgent(own, origin, program or name)
         if own != name:
-            agent.note(origin, "the name", f"became {own}: names are unique, and need no quotes in a shell")
+            agent.add_warning(origin, "the name", f"became {own}: names are unique, and need no quotes in a shell")
         agent.set("probe", "none")
         agent.set("clusterShutdownAction", "Kill")
         self.agents.append(agent)
         return agent
 
-    def note_placeholders(self) -> None:
-        """List the texts of the source that happen to have a placeholder of ours, which nothing can escape."""
+    def warn_about_placeholders(self) -> None:
+        """Warn about texts of the source that happen to contain a placeholder of ours, which cannot be escaped."""
         for agent in self.agents:
             commands = {key: agent.keys[key] for key in ("commandLineArguments", "probeCommand") if key in agent.keys}
             for name, entry in (commands | agent.variables).items():
-                if (text := str(entry.value)) != filled(text, host_name="", port=None):
-                    agent.note(entry.origin or agent.origin, name, "quaestor replaces its {Port} and {HostName}")
+                if (text := str(entry.value)) != fill_address_placeholders(text, host_name="", port=None):
+                    agent.add_warning(entry.origin or agent.origin, name, "quaestor replaces its {Port} and {HostName}")
 
-    def link(self) -> None:
-        """Turn what the agents wait for into `dependsOn`."""
-        by_program: dict[str, list[Agent]] = {}
+    def resolve_dependencies(self) -> None:
+        """Turn the dependencies of the agents into `dependsOn`."""
+        by_program: dict[str, list[ImportedAgent]] = {}
         for agent in self.agents:
             by_program.setdefault(agent.program, []).append(agent)
         for agent in self.agents:
             conditions: dict[str, str] = {}
-            for wait in agent.waits:
-                targets = by_program.get(wait.program, [])
-                if reason := _why_not(wait, targets):
-                    agent.note(wait.origin, wait.setting, reason)
+            for dependency in agent.dependencies:
+                targets = by_program.get(dependency.program, [])
+                if reason := _explain_unusable_dependency(dependency, targets):
+                    agent.add_warning(dependency.origin, dependency.setting, reason)
                 else:
-                    conditions |= {target.name: wait.condition for target in targets}
+                    conditions |= {target.name: dependency.condition for target in targets}
             if conditions:
-                agent.set("dependsOn", conditions, agent.waits[0].origin)
+                agent.set("dependsOn", conditions, agent.dependencies[0].origin)
 
 
-def _why_not(wait: Wait, targets: list[Agent]) -> str:
+def _explain_unusable_dependency(dependency: Dependency, targets: list[ImportedAgent]) -> str:
     if not targets:
-        return f"{wait.program} is not among the imported programs, so nothing waits for it"
+        return f"{dependency.program} is not among the imported programs, so nothing waits for it"
     if targets[0].get("schedule") or targets[0].get("processCount") == 0:
-        return f"{wait.program} does not start with the cluster, so nothing waits for it"
-    if wait.condition == "completed" and targets[0].get("restart") == "permanent":
-        return f"{wait.program} always restarts and never completes, so nothing waits for it"
+        return f"{dependency.program} does not start with the cluster, so nothing waits for it"
+    if dependency.condition == "completed" and targets[0].get("restart") == "permanent":
+        return f"{dependency.program} always restarts and never completes, so nothing waits for it"
     return ""
 
 
-def plain_name(text: str) -> str:
-    """Return a text as a name that needs no quotes in a shell and is no selector; empty: nothing is left of it."""
-    text = "" if has_marks(text) else unicodedata.normalize("NFC", text)
-    return re.sub(r"[^\w.-]+", "-", text).strip(".-")[:_LONGEST_NAME]
+def sanitize_name(text: str) -> str:
+    """Turn a text into a name that needs no shell quotes and is no selector; empty if nothing is left."""
+    text = "" if has_placeholders(text) else unicodedata.normalize("NFC", text)
+    return re.sub(r"[^\w.-]+", "-", text).strip(".-")[:_MAX_NAME_LENGTH]

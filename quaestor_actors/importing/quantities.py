@@ -1,4 +1,4 @@
-"""Reads numbers, truths, durations, sizes and signals as other tools write them.
+"""Reads numbers, booleans, durations, sizes and signals as other tools write them.
 
 Each function raises `ValueError` with what it has expected.
 """
@@ -10,15 +10,15 @@ import signal
 from collections.abc import Mapping
 from typing import Final
 
-from quaestor_actors.config.yaml.values import TRUTHS, shown
-from quaestor_actors.core.changes.scaling import MOST_MEMBERS
+from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
+from quaestor_actors.core.changes.scaling import MAX_MEMBERS
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 from quaestor_actors.importing.references import NoCounterpartError
 
-_NUMBER: Final = r"(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20})"
-_SECONDS: Final = {
-    unit: seconds
-    for units, seconds in (
+_NUMBER_PATTERN: Final = r"(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20})"
+_SECONDS_PER_UNIT: Final = {
+    unit: parse_duration_s
+    for units, parse_duration_s in (
         ("ns nsec", 1e-9),
         ("us usec \u00b5s", 1e-6),
         ("ms msec", 1e-3),
@@ -32,80 +32,80 @@ _SECONDS: Final = {
 }
 
 
-def expected(what: str, text: str) -> ValueError:
+def build_value_error(what: str, text: str) -> ValueError:
     """Return the error for a value of the wrong kind."""
-    return ValueError(f"expected {what}, found '{shown(text)}'")
+    return ValueError(f"expected {what}, found '{format_safe_excerpt(text)}'")
 
 
-def whole(text: str) -> int:
+def parse_integer(text: str) -> int:
     """Return a whole number, which may be negative."""
     if not re.fullmatch(r"[-+]?[0-9]{1,20}(?:\.0+)?", text):
-        raise expected("a whole number", text)
+        raise build_value_error("a whole number", text)
     return int(text.partition(".")[0])
 
 
-def count(text: str) -> int:
-    """Return a number of processes."""
-    if not 0 <= whole(text) <= MOST_MEMBERS:
-        raise expected(f"a number from 0 to {MOST_MEMBERS}", text)
-    return whole(text)
+def parse_process_count(text: str) -> int:
+    """Parse a number of processes."""
+    if not 0 <= parse_integer(text) <= MAX_MEMBERS:
+        raise build_value_error(f"a number from 0 to {MAX_MEMBERS}", text)
+    return parse_integer(text)
 
 
-def number(text: str) -> float:
+def parse_number(text: str) -> float:
     """Return a number that is not negative."""
-    if not re.fullmatch(_NUMBER, text):
-        raise expected("a number", text)
+    if not re.fullmatch(_NUMBER_PATTERN, text):
+        raise build_value_error("a number", text)
     return float(text)
 
 
-def truth(text: str) -> bool:
-    """Return a truth."""
-    value = {**TRUTHS, "1": True, "0": False}.get(text.lower())
+def parse_boolean(text: str) -> bool:
+    """Parse a boolean."""
+    value = {**BOOLEAN_WORDS, "1": True, "0": False}.get(text.lower())
     if value is None:
-        raise expected("true or false", text)
+        raise build_value_error("true or false", text)
     return value
 
 
-def one_of(meanings: Mapping[str, str], text: str) -> str:
+def parse_choice(meanings: Mapping[str, str], text: str) -> str:
     """Return our word for a word of another tool."""
     if text.lower() not in meanings:
-        raise expected(f"one of {', '.join(meanings)}", text)
+        raise build_value_error(f"one of {', '.join(meanings)}", text)
     return meanings[text.lower()]
 
 
-def seconds(text: str) -> float:
+def parse_duration_s(text: str) -> float:
     """Return a duration such as `90`, `1m30s` or `1min 30s` in seconds."""
-    parts = re.findall(rf"({_NUMBER}) *([^\W\d]*) *|(.)", text.lower())
-    if not all(amount and (unit or "s") in _SECONDS for amount, unit, _ in parts):
-        raise expected("a duration such as 30s or 1m30s", text)
-    return round(sum(float(amount) * _SECONDS[unit or "s"] for amount, unit, _ in parts), 6)
+    parts = re.findall(rf"({_NUMBER_PATTERN}) *([^\W\d]*) *|(.)", text.lower())
+    if not all(amount and (unit or "s") in _SECONDS_PER_UNIT for amount, unit, _ in parts):
+        raise build_value_error("a duration such as 30s or 1m30s", text)
+    return round(sum(float(amount) * _SECONDS_PER_UNIT[unit or "s"] for amount, unit, _ in parts), 6)
 
 
-def size(text: str) -> int:
+def parse_size(text: str) -> int:
     """Return a size such as `512M` or `1gb` in bytes. All of the tools count in powers of 1024."""
-    found = re.fullmatch(rf"({_NUMBER}) *(?:([kmgt])i?)?b?", text.lower())
+    found = re.fullmatch(rf"({_NUMBER_PATTERN}) *(?:([kmgt])i?)?b?", text.lower())
     if found is None:
-        raise expected("a size such as 512M", text)
+        raise build_value_error("a size such as 512M", text)
     return int(float(found[1]) * 1024 ** " kmgt".index(found[2] or " "))
 
 
-def megabytes(text: str) -> int:
+def parse_megabytes(text: str) -> int:
     """Return a size in our megabytes of 1,000,000 bytes, rounded up."""
-    return -(-size(text) // BYTES_PER_MEGABYTE)
+    return -(-parse_size(text) // BYTES_PER_MEGABYTE)
 
 
-def signal_name(text: str) -> str:
+def parse_signal_name(text: str) -> str:
     """Return the name of a signal that is given as `TERM`, `SIGTERM` or `15`."""
     for known in signal.Signals:
         if text.upper() in {known.name, known.name.removeprefix("SIG"), str(known.value)}:
             return known.name
     if "RTM" in text.upper():
         raise NoCounterpartError("stopSignal takes no real-time signal; the member gets SIGTERM")
-    raise expected("a signal such as TERM", text)
+    raise build_value_error("a signal such as TERM", text)
 
 
-def umask(text: str) -> str:
+def parse_umask(text: str) -> str:
     """Return an octal mask with its leading zero."""
     if not re.fullmatch(r"(?:0o)?[0-7]{1,5}", text):
-        raise expected("an octal number such as 022", text)
+        raise build_value_error("an octal number such as 022", text)
     return f"0{int(text, 8) & 0o777:02o}"

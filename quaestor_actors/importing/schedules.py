@@ -8,7 +8,7 @@ from typing import Final
 from quaestor_actors.importing.references import NoCounterpartError
 
 _DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
-_OF_SYSTEMD: Final = {
+_SYSTEMD_SHORTHANDS: Final = {
     "minutely": "* * * * *",
     "hourly": "0 * * * *",
     "daily": "0 0 * * *",
@@ -20,15 +20,15 @@ _OF_SYSTEMD: Final = {
     "yearly": "0 0 1 1 *",
     "annually": "0 0 1 1 *",
 }
-_CALENDAR: Final = re.compile(
+_CALENDAR_PATTERN: Final = re.compile(
     r"(?:(?P<days>[a-z][a-z,.-]*?),?(?: |$))?"
     r"(?:(?:\*-)?(?P<month>[\d*,./]+)-(?P<day>[\d*,./]+)(?: |$))?"
     r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::(?P<second>[\d*,./]+))?)?",
     re.ASCII,
 )
-_NO_CRON: Final = "cron cannot say this; write `schedule` by hand"
-_MINUTE: Final = 60
-_HOURS: Final = 24
+_NO_CRON_REASON: Final = "cron cannot say this; write `schedule` by hand"
+_SECONDS_PER_MINUTE: Final = 60
+_HOURS_PER_DAY: Final = 24
 
 
 def from_cron(text: str) -> str:
@@ -45,7 +45,7 @@ def from_cron(text: str) -> str:
         case ["@hourly" | "@daily" | "@weekly" | "@monthly" | "@yearly" as word]:
             return word
         case _:
-            raise NoCounterpartError(_NO_CRON)
+            raise NoCounterpartError(_NO_CRON_REASON)
 
 
 def from_interval(seconds: float) -> str:
@@ -54,16 +54,16 @@ def from_interval(seconds: float) -> str:
     Raises:
         NoCounterpartError: there is none.
     """
-    minutes, hours = seconds / _MINUTE, seconds / _MINUTE / _MINUTE
-    if minutes < 1 and float(seconds).is_integer() and seconds > 0 and _MINUTE % seconds == 0:
+    minutes, hours = seconds / _SECONDS_PER_MINUTE, seconds / _SECONDS_PER_MINUTE / _SECONDS_PER_MINUTE
+    if minutes < 1 and float(seconds).is_integer() and seconds > 0 and _SECONDS_PER_MINUTE % seconds == 0:
         return f"*/{seconds:g} * * * * *"
-    if minutes.is_integer() and 0 < minutes < _MINUTE and _MINUTE % minutes == 0:
+    if minutes.is_integer() and 0 < minutes < _SECONDS_PER_MINUTE and _SECONDS_PER_MINUTE % minutes == 0:
         return f"*/{minutes:g} * * * *"
-    if hours.is_integer() and 0 < hours < _HOURS and _HOURS % hours == 0:
+    if hours.is_integer() and 0 < hours < _HOURS_PER_DAY and _HOURS_PER_DAY % hours == 0:
         return f"0 */{hours:g} * * *"
-    if hours in {_HOURS, len(_DAYS) * _HOURS}:
-        return _OF_SYSTEMD["daily" if hours == _HOURS else "weekly"]
-    raise NoCounterpartError(_NO_CRON)
+    if hours in {_HOURS_PER_DAY, len(_DAYS) * _HOURS_PER_DAY}:
+        return _SYSTEMD_SHORTHANDS["daily" if hours == _HOURS_PER_DAY else "weekly"]
+    raise NoCounterpartError(_NO_CRON_REASON)
 
 
 def from_calendar(text: str) -> tuple[str, str]:
@@ -75,29 +75,29 @@ def from_calendar(text: str) -> tuple[str, str]:
     words = text.split()
     zone = words.pop() if len(words) > 1 and re.fullmatch(r"UTC|[A-Z][A-Za-z]+/[\w/+-]+", words[-1]) else ""
     event = " ".join(words).lower()
-    if event in _OF_SYSTEMD:
-        return _OF_SYSTEMD[event], zone
-    found = _CALENDAR.fullmatch(event)
+    if event in _SYSTEMD_SHORTHANDS:
+        return _SYSTEMD_SHORTHANDS[event], zone
+    found = _CALENDAR_PATTERN.fullmatch(event)
     # systemd wants both the day of the week and that of the month to match; cron is content with one.
     if found is None or (found["days"] and (found["day"] or "*") != "*"):
-        raise NoCounterpartError(_NO_CRON)
+        raise NoCounterpartError(_NO_CRON_REASON)
     fields = (
-        _field(found["minute"] or "0", 0, 59),
-        _field(found["hour"] or "0", 0, 23),
-        _field(found["day"] or "*", 1, 31),
-        _field(found["month"] or "*", 1, 12),
-        _weekdays(found["days"]) if found["days"] else "*",
+        _convert_calendar_field(found["minute"] or "0", 0, 59),
+        _convert_calendar_field(found["hour"] or "0", 0, 23),
+        _convert_calendar_field(found["day"] or "*", 1, 31),
+        _convert_calendar_field(found["month"] or "*", 1, 12),
+        _convert_weekdays(found["days"]) if found["days"] else "*",
     )
-    second = _field(found["second"] or "0", 0, 59)
+    second = _convert_calendar_field(found["second"] or "0", 0, 59)
     return " ".join(fields if second == "0" else (second, *fields)), zone
 
 
-def _field(text: str, lowest: int, highest: int) -> str:
+def _convert_calendar_field(text: str, lowest: int, highest: int) -> str:
     parts = []
     for part in text.split(","):
         found = re.fullmatch(r"(\*|\d\d?)(?:\.\.(\d\d?))?(/\d\d?)?", part)
         if found is None:
-            raise NoCounterpartError(_NO_CRON)
+            raise NoCounterpartError(_NO_CRON_REASON)
         first, last, step = found[1] if found[1] == "*" else str(int(found[1])), found[2], found[3] or ""
         if last:
             first = f"{first}-{int(last)}"
@@ -107,11 +107,11 @@ def _field(text: str, lowest: int, highest: int) -> str:
     return ",".join(parts)
 
 
-def _weekdays(text: str) -> str:
+def _convert_weekdays(text: str) -> str:
     days: list[int] = []
     for part in text.split(","):
         names = [name[:3] for name in re.split(r"\.\.|-", part)]
         if not set(names) <= set(_DAYS):
-            raise NoCounterpartError(_NO_CRON)
+            raise NoCounterpartError(_NO_CRON_REASON)
         days += range(_DAYS.index(names[0]) + 1, _DAYS.index(names[-1]) + 2)
     return ",".join(str(day) for day in sorted({day % len(_DAYS) for day in days}))

@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.config.yaml.report import one_line
-from quaestor_actors.config.yaml.text import LINE_BREAK, NO_TEXT, text_in
+from quaestor_actors.config.yaml.report import escape_unprintable
+from quaestor_actors.config.yaml.text import ESCAPED_BYTE_PATTERN, LINE_BREAK, decode_bytes
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.util import paths
-from quaestor_actors.util.directory_names import current_folder
+from quaestor_actors.util.directory_names import find_current_directory
 
-MOST_BYTES: Final = 2 * 1024 * 1024
+MAX_FILE_BYTES: Final = 2 * 1024 * 1024
 
-_COMMENT_MARKS: Final = re.compile(r"^\s*(?:[#;]+|//|/\*+|\*+(?!/)) ?|\*{1,9}/$")
-_STRANGERS: Final = (
+_COMMENT_DELIMITERS: Final = re.compile(r"^\s*(?:[#;]+|//|/\*+|\*+(?!/)) ?|\*{1,9}/$")
+_FORBIDDEN_PATTERNS: Final = (
     (re.compile("^\x1b", re.MULTILINE), "a colour code of a terminal; copy the text without colours"),
     (re.compile("\0"), "a NUL; the file is no text, or partly UTF-16; save it as UTF-8"),
     (
@@ -36,23 +36,25 @@ class Origin:
     file: Path
     """The absolute path."""
     line: int = 0
-    """1-based; 0 means the whole file."""
+    """The number of the line, from 1; 0 means the whole file."""
 
     @property
     def name(self) -> str:
         """The file as the user would type it."""
-        here = current_folder()
-        return one_line(str(self.file.relative_to(here) if self.file.is_relative_to(here) else self.file))
+        here = find_current_directory()
+        return escape_unprintable(str(self.file.relative_to(here) if self.file.is_relative_to(here) else self.file))
 
     def __str__(self) -> str:
         return f"{self.name}:{self.line}" if self.line else self.name
 
-    def error(self, message: str) -> ConfigError:
+    def build_error(self, message: str) -> ConfigError:
         """Return the error for bad input at this line."""
-        return ConfigError((ConfigFault(file=str(self), line=0, column=0, path="", message=one_line(message)),))
+        return ConfigError(
+            (ConfigFault(file=str(self), line=0, column=0, path="", message=escape_unprintable(message)),)
+        )
 
 
-class Source:
+class SourceFile:
     """The text of one file, whose lines end with a line feed."""
 
     def __init__(self, file: Path, raw: bytes) -> None:
@@ -60,21 +62,23 @@ class Source:
         self.comments: dict[int, list[str]] = {}
         """The comments above and beside each line that has more than a comment."""
         try:
-            text = text_in(raw)
+            text = decode_bytes(raw)
         except UnicodeError:
-            raise Origin(file).error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
+            raise Origin(file).build_error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
         # A file that was joined from two may have a second byte order mark.
         text = LINE_BREAK.sub("\n", text).replace("\n\ufeff", "\n").lstrip("\ufeff")
-        self._unreadable = [found.start() for found in NO_TEXT.finditer(text)]
-        self.text = NO_TEXT.sub(lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text)
-        self._starts = [0, *(found.end() for found in re.finditer("\n", text))]
-        for pattern, message in _STRANGERS:
+        self._non_utf8_offsets = [found.start() for found in ESCAPED_BYTE_PATTERN.finditer(text)]
+        self.text = ESCAPED_BYTE_PATTERN.sub(
+            lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text
+        )
+        self._line_starts = [0, *(found.end() for found in re.finditer("\n", text))]
+        for pattern, message in _FORBIDDEN_PATTERNS:
             if found := pattern.search(text):
-                raise self.origin_at(found.start()).error(message)
+                raise self.locate_offset(found.start()).build_error(message)
 
-    def origin_at(self, offset: int) -> Origin:
+    def locate_offset(self, offset: int) -> Origin:
         """Return the line of a place in the text."""
-        return Origin(self.file, bisect_right(self._starts, offset))
+        return Origin(self.file, bisect_right(self._line_starts, offset))
 
     def keep_comments(self, spans: Iterable[tuple[int, int]]) -> None:
         """Remember the comments, given by their starts and ends in the text, in order.
@@ -88,18 +92,20 @@ class Source:
             pieces += [self.text[last:start], re.sub("[^\n]", " ", self.text[start:end])]
             last = end
         code = "".join(pieces) + self.text[last:]
-        if (at := next((at for at in self._unreadable if code[at] != " "), None)) is not None:
-            raise self.origin_at(at).error(f"a byte is not UTF-8 (in Windows-1252 it is {code[at]}); save it as UTF-8")
-        owners = _owners(self.text.split("\n"), code.split("\n"))
+        if (at := next((at for at in self._non_utf8_offsets if code[at] != " "), None)) is not None:
+            raise self.locate_offset(at).build_error(
+                f"a byte is not UTF-8 (in Windows-1252 it is {code[at]}); save it as UTF-8"
+            )
+        owners = _assign_comment_lines(self.text.split("\n"), code.split("\n"))
         self.comments = {}
         for start, end in spans:
-            owner = owners[self.origin_at(start).line]
-            said = [_COMMENT_MARKS.sub("", line).rstrip() for line in self.text[start:end].split("\n")]
-            self.comments.setdefault(owner, []).extend(line for line in said if line)
+            owner = owners[self.locate_offset(start).line]
+            comment_lines = [_COMMENT_DELIMITERS.sub("", line).rstrip() for line in self.text[start:end].split("\n")]
+            self.comments.setdefault(owner, []).extend(line for line in comment_lines if line)
 
 
-def _owners(lines: list[str], code: list[str]) -> dict[int, int]:
-    """Return for each line the one that a comment in it is about: the next with code, as a rule.
+def _assign_comment_lines(lines: list[str], code: list[str]) -> dict[int, int]:
+    """Map each line to the line that a comment in it is about: as a rule, the next line with code.
 
     Comments that end a paragraph with code, or the file, belong to the last line with code.
     """
@@ -116,43 +122,43 @@ def _owners(lines: list[str], code: list[str]) -> dict[int, int]:
     return owners | dict.fromkeys(waiting, last)
 
 
-class Sources:
+class SourceFiles:
     """All files that an import has read."""
 
     def __init__(self) -> None:
-        self.files: dict[Path, Source] = {}
+        self.files: dict[Path, SourceFile] = {}
 
-    def read(self, file: Path, named_at: Origin | None = None) -> Source:
+    def read(self, file: Path, named_at: Origin | None = None) -> SourceFile:
         """Return a file. `named_at` is the line of another file that names it.
 
         Raises:
             ConfigError: it cannot be read, or is no text.
         """
-        file = absolute(file)
+        file = make_absolute(file)
         if file not in self.files:
             place, name = named_at or Origin(file), f"{file}: " if named_at else ""
             try:
                 if not stat.S_ISREG(file.stat().st_mode):
-                    raise place.error(f"{name}not an ordinary file; name a file of settings")
+                    raise place.build_error(f"{name}not an ordinary file; name a file of settings")
                 with file.open("rb") as stream:
-                    raw = stream.read(MOST_BYTES + 1)
+                    raw = stream.read(MAX_FILE_BYTES + 1)
             except OSError as error:
-                raise place.error(f"{name}{error.strerror}; name a file that this user can read") from None
-            if len(raw) > MOST_BYTES:
-                raise place.error(f"{name}larger than 2 MiB, which is too much for a configuration; split it")
-            self.files[file] = Source(file, raw)
+                raise place.build_error(f"{name}{error.strerror}; name a file that this user can read") from None
+            if len(raw) > MAX_FILE_BYTES:
+                raise place.build_error(f"{name}larger than 2 MiB, which is too much for a configuration; split it")
+            self.files[file] = SourceFile(file, raw)
         return self.files[file]
 
     @property
     def are_public(self) -> bool:
         """Whether every user of this machine may read all of the files."""
         real = [file.resolve() for file in self.files]
-        folders = {folder for file in real for folder in file.parents}
+        directories = {directory for file in real for directory in file.parents}
         return all(file.stat().st_mode & stat.S_IROTH for file in real) and all(
-            folder.stat().st_mode & stat.S_IXOTH for folder in folders
+            directory.stat().st_mode & stat.S_IXOTH for directory in directories
         )
 
 
-def absolute(path: Path) -> Path:
-    """Return a path from the root, with its links: a link such as `current` shall lead to the next release, too."""
-    return Path(paths.absolute(path))
+def make_absolute(path: Path) -> Path:
+    """Make a path absolute without resolving links, so that one like `current` follows the next release."""
+    return Path(paths.make_absolute(path))

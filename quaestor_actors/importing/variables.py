@@ -11,29 +11,29 @@ from typing import Final
 
 from dotenv.parser import parse_stream
 
-from quaestor_actors.importing.agents import Entry
-from quaestor_actors.importing.references import NoCounterpartError, has_marks, reference
-from quaestor_actors.importing.settings import Settings
-from quaestor_actors.importing.source import Origin, Sources
+from quaestor_actors.importing.agents import ImportedValue
+from quaestor_actors.importing.references import NoCounterpartError, has_placeholders, make_variable_placeholder
+from quaestor_actors.importing.settings import SourceSettings
+from quaestor_actors.importing.source import Origin, SourceFiles
 from quaestor_actors.util.paths import is_file
 
-_VARIABLE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)((?:[^{}]|\{[^{}]*\})*)\})", re.ASCII)
+_VARIABLE_PATTERN: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)((?:[^{}]|\{[^{}]*\})*)\})", re.ASCII)
 
 
-def dotenv(sources: Sources, file: Path) -> dict[str, str]:
-    """Return the variables of a dotenv file, with marks for those that they name; none if there is no such file."""
+def read_dotenv(sources: SourceFiles, file: Path) -> dict[str, str]:
+    """Return a dotenv file's variables, with placeholders for those they refer to; none if it is missing."""
     variables: dict[str, str] = {}
     for line in parse_stream(io.StringIO(sources.read(file).text)) if is_file(file) else ():
         if line.key is not None and line.value is not None:
             variables[line.key] = line.value
             if not re.match(r"[^=]*=\s*'", line.original.string):
                 with suppress(NoCounterpartError):
-                    variables[line.key] = interpolated(line.value, variables, only_braces=True)
+                    variables[line.key] = interpolate_variables(line.value, variables, only_braces=True)
     return variables
 
 
-def interpolated(text: str, known: Mapping[str, str], *, only_braces: bool = False) -> str:
-    """Return a text with marks for its variables. Those of a dotenv file are `known`, and become defaults.
+def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_braces: bool = False) -> str:
+    """Replace the variables in a text by placeholders. The values in `dotenv_values` become their defaults.
 
     With `only_braces`, `$NAME` stays as it is.
 
@@ -41,7 +41,7 @@ def interpolated(text: str, known: Mapping[str, str], *, only_braces: bool = Fal
         NoCounterpartError: the text computes with a variable.
     """
 
-    def mark(found: re.Match[str]) -> str:
+    def to_placeholder(found: re.Match[str]) -> str:
         name, rest = found[1] or found[2], found[3] or ""
         if name is None:
             return "$"
@@ -50,33 +50,37 @@ def interpolated(text: str, known: Mapping[str, str], *, only_braces: bool = Fal
         operator = re.match(r":?[-=?]|$", rest)
         if operator is None:
             raise NoCounterpartError(f"{{env:{name}}} can have a default, but computes nothing; write the value")
-        if value := known.get(name):
-            return value if re.search("[\0{}]", value) else reference(name, value)
-        return reference(name, None if "?" in operator[0] else interpolated(rest[operator.end() :], known))
+        if value := dotenv_values.get(name):
+            return value if re.search("[\0{}]", value) else make_variable_placeholder(name, value)
+        return make_variable_placeholder(
+            name, None if "?" in operator[0] else interpolate_variables(rest[operator.end() :], dotenv_values)
+        )
 
-    return _VARIABLE.sub(mark, text)
+    return _VARIABLE_PATTERN.sub(to_placeholder, text)
 
 
-def variables_in(settings: Settings, name: str, known: Mapping[str, str]) -> dict[str, Entry]:
+def take_variables(settings: SourceSettings, name: str, dotenv_values: Mapping[str, str]) -> dict[str, ImportedValue]:
     """Return the variables of a mapping, or of a list of `NAME=value`.
 
-    One without a value has that of the dotenv file, which is `known`. Else the member inherits it.
+    One without a value has that of the dotenv file, which is `dotenv_values`. Else the member inherits it.
     """
-    found: dict[str, Entry] = {}
+    found: dict[str, ImportedValue] = {}
 
     def add(key: str, value: str | None, origin: Origin) -> None:
-        if has_marks(key):
+        if has_placeholders(key):
             raise NoCounterpartError("the name of a variable cannot come from another one; write the name")
-        if value is not None or key in known:
-            found[key] = Entry(interpolated(f"${{{key}}}", known) if value is None else value, origin)
+        if value is not None or key in dotenv_values:
+            found[key] = ImportedValue(
+                interpolate_variables(f"${{{key}}}", dotenv_values) if value is None else value, origin
+            )
 
-    for item in settings.items(name):
+    for item in settings.take_items(name):
         if isinstance(item.value, dict):
             for key, node in item.value.items():
-                with settings.reading(f"{name}.{key}", node.origin):
-                    add(key, None if node.value is None else settings.text_of(node), node.origin)
+                with settings.guard_translation(f"{name}.{key}", node.origin):
+                    add(key, None if node.value is None else settings.expand_node(node), node.origin)
         else:
-            with settings.reading(name, item.origin):
-                key, has_value, value = settings.text_of(item).partition("=")
+            with settings.guard_translation(name, item.origin):
+                key, has_value, value = settings.expand_node(item).partition("=")
                 add(key, value if has_value else None, item.origin)
     return found

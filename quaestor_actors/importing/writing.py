@@ -1,4 +1,4 @@
-"""Writes an import as the text of `quaestor.cluster.config.yml`, with the comments of the source and with the notes."""
+"""Writes an import as the text of `quaestor.cluster.config.yml`, with the source's comments and warnings."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.config.keys.placeholders import misspelt_placeholder
-from quaestor_actors.config.yaml.report import one_line
-from quaestor_actors.config.yaml.values import TRUTHS
-from quaestor_actors.importing.agents import Agent, Entry, Import, Note, Value
-from quaestor_actors.importing.notes import listed
-from quaestor_actors.importing.references import has_marks, written
+from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
+from quaestor_actors.config.yaml.report import escape_unprintable
+from quaestor_actors.config.yaml.values import BOOLEAN_WORDS
+from quaestor_actors.importing.agents import ImportedAgent, ImportedValue, ImportResult, TranslationWarning, Value
+from quaestor_actors.importing.references import has_placeholders, to_config_syntax
 from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.warning_report import format_warning_locations
 
-_VARIABLES: Final = "environmentVariables"
-_FIRST: Final = ("executablePath", "commandLineArguments", "workingDirectory", "user", "envFile", "schedule")
-_COMMANDS: Final = frozenset({"commandLineArguments", "probeCommand"})
-_PATHS: Final = frozenset({"executablePath", "workingDirectory", "envFile"})
-_SHARED: Final = (
+_VARIABLES_KEY: Final = "environmentVariables"
+_LEADING_KEYS: Final = ("executablePath", "commandLineArguments", "workingDirectory", "user", "envFile", "schedule")
+_COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
+_PATH_KEYS: Final = frozenset({"executablePath", "workingDirectory", "envFile"})
+_SHAREABLE_KEYS: Final = (
     "workingDirectory",
     "user",
     "umask",
@@ -41,89 +41,102 @@ _SHARED: Final = (
     "logFiles",
 )
 """The keys that go to `agentDefaults` if all agents have them."""
-_IF_ALL_AGREE: Final = frozenset({"workingDirectory", "user", "umask"})
+_KEYS_SHARED_ONLY_IF_EQUAL: Final = frozenset({"workingDirectory", "user", "umask"})
 
-_PLAIN: Final = re.compile(r"(?:[A-Za-z_/]|--?[A-Za-z]|\.\.?/)(?:[\w./=@%+,'\" -]|:(?! |$))*(?<! )|\.", re.ASCII)
+_PLAIN_SCALAR_PATTERN: Final = re.compile(
+    r"(?:[A-Za-z_/]|--?[A-Za-z]|\.\.?/)(?:[\w./=@%+,'\" -]|:(?! |$))*(?<! )|\.", re.ASCII
+)
 _WIDTH: Final = 118
 
 
-def configuration_text(found: Import, *, name: str, folder: Path) -> str:
-    """Return the text of the configuration that will lie in a folder."""
-    comments = _Comments(found)
-    defaults, variables = _defaults(found.agents), _shared_variables(found.agents, comments)
-    lines = [*_commented(comments.head, ""), *([""] if comments.head else [])]
+def render_configuration(result: ImportResult, *, name: str, directory: Path) -> str:
+    """Return the text of the configuration that will lie in a directory."""
+    comments = _Comments(result)
+    defaults, variables = _compute_agent_defaults(result.agents), _find_shared_variables(result.agents, comments)
+    lines = [*_format_comments(comments.head, ""), *([""] if comments.head else [])]
     lines += ["# Written by `quaestor import`. A line with NOTE names what was left out, or works in another way here."]
-    for difference in found.differences:
-        lines += _wrapped(f"NOTE {difference}", "")
-    lines += [*_notes(found.notes, "", comments), "", "clusterConfig:", f"  name: {_scalar(name)}", ""]
+    for difference in result.differences:
+        lines += _wrap_comment(f"NOTE {difference}", "")
+    lines += [
+        *_format_warnings(result.warnings, "", comments),
+        "",
+        "clusterConfig:",
+        f"  name: {_format_scalar(name)}",
+        "",
+    ]
     if defaults or variables:
-        lines += ["agentDefaults:", *(_line(key, value, folder, "  ") for key, value in defaults.items())]
-        lines += [f"  {_VARIABLES}:"] if variables else []
-        lines += [*(f"    {_scalar(key)}: {_scalar(value)}" for key, value in variables.items()), ""]
+        lines += ["agentDefaults:", *(_format_key_line(key, value, directory, "  ") for key, value in defaults.items())]
+        lines += [f"  {_VARIABLES_KEY}:"] if variables else []
+        lines += [*(f"    {_format_scalar(key)}: {_format_scalar(value)}" for key, value in variables.items()), ""]
     lines += ["agents:"]
-    for agent in found.agents:
-        lines += [*_commented(comments.take(agent.origin), "  "), f"  - agentType: {_scalar(agent.name)}"]
-        for key in sorted(agent.keys, key=lambda key: _FIRST.index(key) if key in _FIRST else len(_FIRST)):
+    for agent in result.agents:
+        lines += [*_format_comments(comments.take(agent.origin), "  "), f"  - agentType: {_format_scalar(agent.name)}"]
+        for key in sorted(
+            agent.keys, key=lambda key: _LEADING_KEYS.index(key) if key in _LEADING_KEYS else len(_LEADING_KEYS)
+        ):
             entry = agent.keys[key]
-            if (said := comments.take(entry.origin)) or defaults.get(key) != entry.value:
-                lines += [*_commented(said, "    "), _line(key, entry.value, folder, "    ")]
+            if (comment_lines := comments.take(entry.origin)) or defaults.get(key) != entry.value:
+                lines += [
+                    *_format_comments(comment_lines, "    "),
+                    _format_key_line(key, entry.value, directory, "    "),
+                ]
         own = {key: entry for key, entry in agent.variables.items() if key not in variables}
-        lines += [f"    {_VARIABLES}:"] if own else []
+        lines += [f"    {_VARIABLES_KEY}:"] if own else []
         for key, entry in own.items():
             lines += [
-                *_commented(comments.take(entry.origin), "      "),
-                f"      {_scalar(key)}: {_scalar(entry.value)}",
+                *_format_comments(comments.take(entry.origin), "      "),
+                f"      {_format_scalar(key)}: {_format_scalar(entry.value)}",
             ]
-        lines += [*_notes(agent.notes, "    ", comments), ""]
+        lines += [*_format_warnings(agent.warnings, "    ", comments), ""]
     return "\n".join(lines)
 
 
 class _Comments:
-    """The comments of the sources, each at the line of the source whose translation it will stand above."""
+    """The comments of the sources, by the source line above whose translation each is written."""
 
-    def __init__(self, found: Import) -> None:
+    def __init__(self, result: ImportResult) -> None:
         self.head: list[str] = []
-        self._at: dict[Origin, list[str]] = {}
-        kept = {origin for agent in found.agents for origin in _origins(agent)}
-        anchors = sorted(kept | {note.origin for note in found.notes})
-        for file, source in found.sources.files.items():
-            for line, said in source.comments.items():
+        self._lines_by_origin: dict[Origin, list[str]] = {}
+        kept = {origin for agent in result.agents for origin in _iter_origins(agent)}
+        anchors = sorted(kept | {warning.origin for warning in result.warnings})
+        for file, source in result.sources.files.items():
+            for line, comment_lines in source.comments.items():
                 at = bisect_right(anchors, Origin(file, line))
                 if at == 0 or anchors[at - 1].file != file:
-                    self.head += said
+                    self.head += comment_lines
                 elif anchors[at - 1] in kept:
-                    self._at.setdefault(anchors[at - 1], []).extend(said)
+                    self._lines_by_origin.setdefault(anchors[at - 1], []).extend(comment_lines)
 
     def has(self, origin: Origin | None) -> bool:
-        return origin in self._at
+        return origin in self._lines_by_origin
 
     def take(self, origin: Origin | None) -> list[str]:
-        return self._at.pop(origin, []) if origin else []
+        return self._lines_by_origin.pop(origin, []) if origin else []
 
 
-def _origins(agent: Agent) -> Iterator[Origin]:
+def _iter_origins(agent: ImportedAgent) -> Iterator[Origin]:
     yield agent.origin
-    yield from (note.origin for note in agent.notes)
+    yield from (warning.origin for warning in agent.warnings)
     yield from (entry.origin for entry in (*agent.keys.values(), *agent.variables.values()) if entry.origin)
 
 
-def _defaults(agents: list[Agent]) -> dict[str, Value]:
+def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, Value]:
     """Return the most common value of each key that all agents have. Jobs ignore the keys that they cannot have."""
     defaults: dict[str, Value] = {}
-    for key in _SHARED:
+    for key in _SHAREABLE_KEYS:
         values = [agent.get(key) for agent in agents if not (agent.get("schedule") and key in {"probe", "restart"})]
         if values and None not in values:
             value, times = Counter(values).most_common(1)[0]
-            is_usual = key not in _IF_ALL_AGREE or times == len(values)
+            is_usual = key not in _KEYS_SHARED_ONLY_IF_EQUAL or times == len(values)
             if value is not None and times > 1 and is_usual and (key != "probe" or value == "none"):
                 defaults[key] = value
     return defaults
 
 
-def _shared_variables(agents: list[Agent], comments: _Comments) -> dict[str, Value]:
+def _find_shared_variables(agents: list[ImportedAgent], comments: _Comments) -> dict[str, Value]:
     """Return the variables that all agents have. With a comment they stay at their agents."""
 
-    def is_shared(key: str, entry: Entry) -> bool:
+    def is_shared(key: str, entry: ImportedValue) -> bool:
         entries = [agent.variables.get(key) for agent in agents]
         return all(each and each.value == entry.value and not comments.has(each.origin) for each in entries)
 
@@ -132,63 +145,65 @@ def _shared_variables(agents: list[Agent], comments: _Comments) -> dict[str, Val
     return {key: entry.value for key, entry in agents[0].variables.items() if is_shared(key, entry)}
 
 
-def _line(key: str, value: Value, folder: Path, indent: str) -> str:
+def _format_key_line(key: str, value: Value, directory: Path, indent: str) -> str:
     if isinstance(value, dict):
-        text = "{" + ", ".join(f"{_item(name)}: {each}" for name, each in value.items()) + "}"
-    elif isinstance(value, list) and key in _COMMANDS:
-        text = _scalar(" ".join(map(_word, value)))
+        text = "{" + ", ".join(f"{_format_flow_item(name)}: {each}" for name, each in value.items()) + "}"
+    elif isinstance(value, list) and key in _COMMAND_KEYS:
+        text = _format_scalar(" ".join(map(_quote_argument, value)))
     elif isinstance(value, list):
-        text = "[" + ", ".join(_item(_path(each, folder)) for each in value) + "]"
+        text = "[" + ", ".join(_format_flow_item(_make_relative(each, directory)) for each in value) + "]"
     else:
-        text = _scalar(_path(value, folder) if key in _PATHS and isinstance(value, str) else value)
+        text = _format_scalar(
+            _make_relative(value, directory) if key in _PATH_KEYS and isinstance(value, str) else value
+        )
     return f"{indent}{key}: {text}"
 
 
-def _path(path: str, folder: Path) -> str:
-    """Return a path within the folder of the configuration relative to it, so that both can move together."""
-    if has_marks(path) or not Path(path).is_relative_to(folder) or folder == folder.parent:
+def _make_relative(path: str, directory: Path) -> str:
+    """Return a path within the directory of the configuration relative to it, so that both can move together."""
+    if has_placeholders(path) or not Path(path).is_relative_to(directory) or directory == directory.parent:
         return path
-    return "." if Path(path) == folder else f"./{Path(path).relative_to(folder)}"
+    return "." if Path(path) == directory else f"./{Path(path).relative_to(directory)}"
 
 
-def _word(word: str) -> str:
+def _quote_argument(word: str) -> str:
     """Return an argument in the quotes that it needs."""
-    if "'" in word and not re.search(r'["\\]', word) and not misspelt_placeholder(word):
+    if "'" in word and not re.search(r'["\\]', word) and not find_misspelt_placeholder(word):
         return f'"{word}"'
     quoted = shlex.quote(word)
-    while misspelt := misspelt_placeholder(quoted):
+    while misspelt := find_misspelt_placeholder(quoted):
         quoted = quoted.replace(misspelt[0], misspelt[0].replace("{", "{''"))
     return quoted
 
 
-def _scalar(value: Value) -> str:
+def _format_scalar(value: Value) -> str:
     if not isinstance(value, str):
         return json.dumps(value).removesuffix(".0")
-    text = written(value)
-    if _PLAIN.fullmatch(text) and text.lower() not in {*TRUTHS, "null"}:
+    text = to_config_syntax(value)
+    if _PLAIN_SCALAR_PATTERN.fullmatch(text) and text.lower() not in {*BOOLEAN_WORDS, "null"}:
         return text
     if re.search(r'["\\]', text) and "'" not in text and text.isprintable():
         return f"'{text}'"
-    escaped = (each if each.isprintable() else each.encode("unicode_escape").decode() for each in _escaped(text))
+    escaped = (each if each.isprintable() else each.encode("unicode_escape").decode() for each in _escape_quotes(text))
     return f'"{"".join(escaped)}"'
 
 
-def _escaped(text: str) -> str:
+def _escape_quotes(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"')
 
 
-def _item(text: str) -> str:
+def _format_flow_item(text: str) -> str:
     """Return a text for a list or a mapping in brackets."""
-    scalar = _scalar(text)
-    return f'"{_escaped(scalar)}"' if scalar == text and "," in text else scalar
+    scalar = _format_scalar(text)
+    return f'"{_escape_quotes(scalar)}"' if scalar == text and "," in text else scalar
 
 
-def _commented(lines: Iterable[str], indent: str) -> list[str]:
-    return [f"{indent}# {one_line(line.expandtabs())}" for line in lines]
+def _format_comments(lines: Iterable[str], indent: str) -> list[str]:
+    return [f"{indent}# {escape_unprintable(line.expandtabs())}" for line in lines]
 
 
-def _wrapped(text: str, indent: str) -> list[str]:
-    text = one_line(text)
+def _wrap_comment(text: str, indent: str) -> list[str]:
+    text = escape_unprintable(text)
     if len(indent) + len(text) <= _WIDTH:
         return [f"{indent}# {text}"]
     first, further = f"{indent}# ", f"{indent}#   "
@@ -197,12 +212,12 @@ def _wrapped(text: str, indent: str) -> list[str]:
     )
 
 
-def _notes(notes: Iterable[Note], indent: str, comments: _Comments) -> Iterator[str]:
-    """Yield the notes; those of one file with the same reason share a line."""
-    alike: dict[tuple[Path, str], list[Note]] = {}
-    for note in sorted(set(notes)):
-        alike.setdefault((note.origin.file, note.reason), []).append(note)
+def _format_warnings(warnings: Iterable[TranslationWarning], indent: str, comments: _Comments) -> Iterator[str]:
+    """Yield the warnings as comments; those of one file with the same reason share a line."""
+    alike: dict[tuple[Path, str], list[TranslationWarning]] = {}
+    for warning in sorted(set(warnings)):
+        alike.setdefault((warning.origin.file, warning.reason), []).append(warning)
     for (file, reason), group in alike.items():
-        for note in group:
-            yield from _commented(comments.take(note.origin), indent)
-        yield from _wrapped(f"NOTE {listed(file.name, group)}: {reason}", indent)
+        for warning in group:
+            yield from _format_comments(comments.take(warning.origin), indent)
+        yield from _wrap_comment(f"NOTE {format_warning_locations(file.name, group)}: {reason}", indent)

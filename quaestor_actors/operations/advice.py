@@ -10,7 +10,7 @@ cluster_option_reader: ContextVar[Callable[[], str | None]] = ContextVar("cluste
 """The function that returns the `--cluster` of the running command. The command line sets it; the API has none."""
 
 
-def quaestor(*words: str) -> str:
-    """Return a command line that can be copied; it has the `--cluster` of the present command."""
+def format_advised_command(*words: str) -> str:
+    """Return a command line that can be copied; it has the `--cluster` of the current command."""
     name = cluster_option_reader.get()()
     return shlex.join(("quaestor", *words, *(() if name is None else ("--cluster", name))))

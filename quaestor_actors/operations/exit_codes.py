@@ -8,23 +8,23 @@ from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, 
 
 
 class ExitCode(IntEnum):
-    """The exit code of a command; docs/cli.md lists the codes of each verb."""
+    """The exit code of a command; docs/cli.md lists the codes of each command."""
 
     OK = 0
     FAILED = 1
     USAGE = 2
     NOT_HEALTHY = 3
-    """Only from verbs that check health."""
+    """The cluster is not healthy. Only commands that check health return this."""
     NOT_RUNNING = 4
     CONFLICT = 5
-    """The request contradicts the present state, or names something that does not exist."""
+    """The request contradicts the current state, or names something that does not exist."""
     TIMED_OUT = 124
-    """Only from verbs that wait; the code of timeout(1)."""
+    """A wait has timed out; the code of timeout(1). Only commands that wait return this."""
     INTERRUPTED = 130
     """Ctrl+C; the code that shells use."""
 
 
-_BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
+_EXIT_CODES_BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
     (ConfigError, ExitCode.USAGE),
     (NotRunningError, ExitCode.NOT_RUNNING),
     (ConflictError, ExitCode.CONFLICT),
@@ -32,9 +32,9 @@ _BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
 )
 
 
-def exit_code(error: QuaestorError) -> ExitCode:
+def choose_exit_code(error: QuaestorError) -> ExitCode:
     """Return the exit code that an error leads to."""
     if isinstance(error, ConfigError) and error.may_pass:
-        # The fault may pass by itself, so systemd must go on restarting the command; a usage error would stop it.
+        # The error may be temporary, so systemd must keep restarting the command; a usage error would stop it.
         return ExitCode.FAILED
-    return next(code for kind, code in _BY_ERROR if isinstance(error, kind))
+    return next(code for kind, code in _EXIT_CODES_BY_ERROR if isinstance(error, kind))

@@ -7,31 +7,31 @@ from dataclasses import dataclass
 from datetime import datetime, time, timedelta
 from typing import Any
 
-_UNITS_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604_800}
+_SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604_800}
 _AMOUNT = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
 _UNIT_IN_WORDS = re.compile(r"(?<=\d) *(?:(s)(?:ec|econd)?|(m)in(?:ute)?|(h)(?:r|our)?|(d)ay|(w)eek)s?\b", re.ASCII)
 _DURATION = re.compile(rf"-?({_AMOUNT}|(?:{_AMOUNT}[smhdw] ?)+)(?: *ago)?", re.ASCII)
 _DURATION_PART = re.compile(rf"({_AMOUNT})([smhdw]?)", re.ASCII)
 _TIME_OF_DAY = re.compile(r"(?:(today|yesterday) *)?(\d{1,2}:\d\d(?::\d\d(?:\.\d{1,6})?)?)", re.ASCII)
-_SECONDS = re.compile(r"\d{10}(?:\.\d+)?", re.ASCII)
-"""Since the epoch."""
-_DAYS = {"today": 0, "yesterday": 1}
-_FORMS = "write 10m (ago), 03:15, yesterday, or 2026-12-22 03:15"
+_EPOCH_SECONDS = re.compile(r"\d{10}(?:\.\d+)?", re.ASCII)
+"""The pattern of a time in seconds since the epoch."""
+_DAYS_AGO = {"today": 0, "yesterday": 1}
+_TIME_FORMATS_HINT = "write 10m (ago), 03:15, yesterday, or 2026-12-22 03:15"
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
-    """A time that somebody has typed."""
+class ParsedTime:
+    """A time that the user has typed."""
 
     at: float
-    """In seconds since the epoch."""
-    today: float | None = None
-    """If only a time of day was given that is still to come today: that time. `at` is yesterday's."""
+    """The time in seconds since the epoch."""
+    later_today_at: float | None = None
+    """Today's occurrence of a bare time of day that is still to come; `at` is then yesterday's. Otherwise None."""
 
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """What to show: nothing earlier, and nothing later. In seconds since the epoch; None: without that limit."""
+    """The time range to show, in seconds since the epoch. A limit that is None does not apply."""
 
     since: float | None = None
     until: float | None = None
@@ -40,15 +40,15 @@ class Period:
         """Return whether there is a limit."""
         return self.since is not None or self.until is not None
 
-    def has(self, at: float) -> bool:
+    def contains(self, at: float) -> bool:
         """Return whether a time is in the period."""
         return (self.since is None or at >= self.since) and (self.until is None or at <= self.until)
 
 
-ALWAYS = Period()
+UNLIMITED_PERIOD = Period()
 
 
-def moment_of(text: str, now: datetime) -> Moment:
+def parse_time(text: str, now: datetime) -> ParsedTime:
     """Return the time that a text names.
 
     Args:
@@ -57,29 +57,29 @@ def moment_of(text: str, now: datetime) -> Moment:
         now: the time on this machine's clock, without a zone.
 
     Raises:
-        ValueError: it names none.
+        ValueError: the text is not a time.
     """
     words = text.strip().lower()
     if parts := _DURATION.fullmatch(_UNIT_IN_WORDS.sub(lambda unit: unit[unit.lastindex or 0], words)):
-        seconds = sum(float(amount) * _UNITS_S[unit] for amount, unit in _DURATION_PART.findall(parts[1]))
-        return Moment(now.timestamp() - seconds)
-    if _SECONDS.fullmatch(words):
-        return Moment(float(words))
+        seconds = sum(float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in _DURATION_PART.findall(parts[1]))
+        return ParsedTime(now.timestamp() - seconds)
+    if _EPOCH_SECONDS.fullmatch(words):
+        return ParsedTime(float(words))
     if words == "now":
-        return Moment(now.timestamp())
-    if words in _DAYS:
-        return Moment(datetime.combine(now - timedelta(days=_DAYS[words]), time()).timestamp())
+        return ParsedTime(now.timestamp())
+    if words in _DAYS_AGO:
+        return ParsedTime(datetime.combine(now - timedelta(days=_DAYS_AGO[words]), time()).timestamp())
     if parts := _TIME_OF_DAY.fullmatch(words):
         clock = time.fromisoformat(parts[2] if parts[2].index(":") > 1 else f"0{parts[2]}")
-        named = datetime.combine(now - timedelta(days=_DAYS.get(parts[1], 0)), clock)
+        named = datetime.combine(now - timedelta(days=_DAYS_AGO.get(parts[1], 0)), clock)
         if parts[1] or named <= now:
-            return Moment(named.timestamp())
+            return ParsedTime(named.timestamp())
         # At one in the morning, 23:15 means last night.
-        return Moment((named - timedelta(days=1)).timestamp(), today=named.timestamp())
-    return Moment(_date(text.strip(), now).timestamp())
+        return ParsedTime((named - timedelta(days=1)).timestamp(), later_today_at=named.timestamp())
+    return ParsedTime(_parse_date(text.strip(), now).timestamp())
 
 
-def _date(text: str, now: datetime) -> datetime:
+def _parse_date(text: str, now: datetime) -> datetime:
     for form in ("%Y %b %d %H:%M:%S", "%Y %b %d %H:%M", "%Y %b %d"):
         try:
             # As the command itself shows times of other days.
@@ -90,19 +90,19 @@ def _date(text: str, now: datetime) -> datetime:
     return datetime.fromisoformat(text)
 
 
-def typed_moment(value: Any) -> Moment:
-    """Return the time that somebody has typed, by this machine's clock.
+def parse_time_argument(value: Any) -> ParsedTime:
+    """Parse a time that the user has typed, by this machine's clock.
 
     Raises:
-        ValueError: it is none; the message has the possible forms.
+        ValueError: the value is not a time; the message has the possible forms.
     """
     try:
-        return moment_of(str(value), datetime.now())  # noqa: DTZ005 - people mean this machine's clock
+        return parse_time(str(value), datetime.now())  # noqa: DTZ005 - people mean this machine's clock
     except (ValueError, OverflowError, OSError) as error:
-        raise ValueError(f"{value!r} is no time; {_FORMS}") from error
+        raise ValueError(f"{value!r} is no time; {_TIME_FORMATS_HINT}") from error
 
 
-def period_of(since: Moment | None, until: Moment | None, now: float) -> Period:
+def build_period(since: ParsedTime | None, until: ParsedTime | None, now: float) -> Period:
     """Return the period between two times that somebody has typed.
 
     Raises:
@@ -111,14 +111,14 @@ def period_of(since: Moment | None, until: Moment | None, now: float) -> Period:
     begin = None if since is None else since.at
     end = None if until is None else until.at
     if begin is not None and begin > now:
-        raise ValueError(f"--since is in the future: {_shown(begin)}")
-    if begin is not None and until is not None and until.today is not None and until.at < begin:
+        raise ValueError(f"--since is in the future: {_format_timestamp(begin)}")
+    if begin is not None and until is not None and until.later_today_at is not None and until.at < begin:
         # At half past ten in the evening, the hour from 22:00 to 23:00 is that of today.
-        end = until.today
+        end = until.later_today_at
     if begin is not None and end is not None and end < begin:
-        raise ValueError(f"--since {_shown(begin)} is later than --until {_shown(end)}")
+        raise ValueError(f"--since {_format_timestamp(begin)} is later than --until {_format_timestamp(end)}")
     return Period(since=begin, until=end)
 
 
-def _shown(at: float) -> str:
+def _format_timestamp(at: float) -> str:
     return f"{datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}"  # noqa: DTZ006 - by this machine's clock

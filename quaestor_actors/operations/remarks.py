@@ -1,4 +1,4 @@
-"""Remarks beside the data: a command prints them on standard error, and the HTTP API sends them to its client."""
+"""Remarks that accompany the data: a command prints them on standard error, the HTTP API sends them to its client."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-_collected: ContextVar[list[str] | None] = ContextVar("remarks", default=None)
+_collected_remarks: ContextVar[list[str] | None] = ContextVar("remarks", default=None)
 
 
-def remark(text: str) -> None:
+def emit_remark(text: str) -> None:
     """Tell the user something that the data does not say, such as the host that is missing in it."""
-    collected = _collected.get()
+    collected = _collected_remarks.get()
     if collected is None:
         print(f"quaestor: {text}", file=sys.stderr, flush=True)  # noqa: T201 - this is for a command
     else:
@@ -20,11 +20,11 @@ def remark(text: str) -> None:
 
 
 @contextmanager
-def collected_remarks() -> Iterator[list[str]]:
+def collect_remarks() -> Iterator[list[str]]:
     """Collect the remarks that are made within, also on threads to which this context is copied."""
     remarks: list[str] = []
-    token = _collected.set(remarks)
+    token = _collected_remarks.set(remarks)
     try:
         yield remarks
     finally:
-        _collected.reset(token)
+        _collected_remarks.reset(token)

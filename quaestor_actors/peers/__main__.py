@@ -13,18 +13,18 @@ from importlib.util import find_spec
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.disk_faults import fault_of
+from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.machine.kernel import require_system_calls
-from quaestor_actors.cluster.door import FOLDER_VARIABLE, SERVICE_VARIABLES, folder_of
+from quaestor_actors.cluster.control_socket import DIRECTORY_VARIABLE, SERVICE_VARIABLES, find_peers_directory
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.directory import DaemonFolder, lock_folder
-from quaestor_actors.peers.keeper import keep_running, start_etcd
+from quaestor_actors.peers.daemon_directory import DaemonDirectory, lock_directory
+from quaestor_actors.peers.keeper import start_etcd, supervise_daemon
 from quaestor_actors.util import running_code
 
 LOG_NAME = "daemon.log"
-LOG_BYTES = 1_000_000
-IDLE_S = 30.0
-_NOT_NEEDED = frozenset({"waitid with P_PIDFD", "memfd_create", "timerfd_create", "timerfd_settime"})
+MAX_LOG_BYTES = 1_000_000
+DEFAULT_IDLE_TIMEOUT_S = 30.0
+_CLUSTER_ONLY_SYSTEM_CALLS = frozenset({"waitid with P_PIDFD", "memfd_create", "timerfd_create", "timerfd_settime"})
 """System calls that only a cluster needs."""
 
 
@@ -37,7 +37,7 @@ def main() -> int:
     parser.add_argument(
         "--idle",
         type=float,
-        default=IDLE_S,
+        default=DEFAULT_IDLE_TIMEOUT_S,
         metavar="SECONDS",
         help="exit this many seconds after the last member leaves (default: %(default)g; `inf`: never)",
     )
@@ -53,18 +53,18 @@ def main() -> int:
         os.execve(sys.executable, [sys.executable, "-P", "-m", "quaestor_actors.peers", *sys.argv[1:]], environment)  # noqa: S606 - it needs no shell
     os.umask(0o077)
     if find_spec("pyetcd") is None:
-        return _fail("it needs the package etcd-sdk-python: pip install 'quaestor-actors[etcd]'")
+        return _report_start_failure("it needs the package etcd-sdk-python: pip install 'quaestor-actors[etcd]'")
     try:
-        require_system_calls(optional=_NOT_NEEDED)
-        folder = lock_folder(Path(folder_of(os.environ)))
+        require_system_calls(optional=_CLUSTER_ONLY_SYSTEM_CALLS)
+        directory = lock_directory(Path(find_peers_directory(os.environ)))
     except OperationError as error:
-        return _fail(str(error))
+        return _report_start_failure(str(error))
     except OSError as error:
-        return _fail_on_disk(error)
-    return 0 if folder is None else _start(folder, idle_s=options.idle, has_etcd=options.etcd)
+        return _report_disk_failure(error)
+    return 0 if directory is None else _fork_daemon(directory, idle_s=options.idle, has_etcd=options.etcd)
 
 
-def _start(folder: DaemonFolder, *, idle_s: float, has_etcd: bool) -> int:
+def _fork_daemon(directory: DaemonDirectory, *, idle_s: float, has_etcd: bool) -> int:
     """Run the daemon in a child of this process: the service that has started this one must have no unknown child."""
     ready, is_ready = os.pipe()
     if os.fork():
@@ -73,26 +73,27 @@ def _start(folder: DaemonFolder, *, idle_s: float, has_etcd: bool) -> int:
         return 0 if os.read(ready, 1) else 1
     os.close(ready)
     try:
-        door = folder.listen()
-        _prepare_process()
+        control_socket = directory.listen()
+        _detach_process()
     except OSError as error:
-        return _fail_on_disk(error)
+        return _report_disk_failure(error)
     os.write(is_ready, b"1")
     os.close(is_ready)
     etcd = start_etcd() if has_etcd else None
-    _import_asyncio()
-    # Imported here, so that etcd and the service wait less. The door is open, and keeps the service's message.
-    from quaestor_actors.peers.daemon import Daemon  # noqa: PLC0415
+    _import_asyncio_without_ssl()
+    # Imported here, so that etcd and the service wait less. The control socket listens already, and buffers the
+    # service's message.
+    from quaestor_actors.peers.daemon import PeersDaemon  # noqa: PLC0415
 
-    running_code.keep()
+    running_code.keep_package_copy()
 
-    def run(door: socket.socket, etcd: int | None) -> int:
-        return Daemon(folder, door, etcd=etcd, idle_s=idle_s).run()
+    def run_daemon(control_socket: socket.socket, etcd: int | None) -> int:
+        return PeersDaemon(directory, control_socket, etcd=etcd, idle_s=idle_s).run()
 
-    return keep_running(run, folder, door, etcd)
+    return supervise_daemon(run_daemon, directory, control_socket, etcd)
 
 
-def _import_asyncio() -> None:
+def _import_asyncio_without_ssl() -> None:
     """Import asyncio without ssl, which takes 4 MB. asyncio needs it only for TLS, which the daemon leaves to gRPC."""
     # An import fails now, as where Python has no ssl.
     sys.modules["ssl"] = None  # type: ignore[assignment]
@@ -101,25 +102,25 @@ def _import_asyncio() -> None:
     del sys.modules["ssl"]
 
 
-def _fail(reason: str) -> int:
+def _report_start_failure(reason: str) -> int:
     sys.stderr.write(f"quaestor: the peers daemon cannot start: {reason}\n")
     return 1
 
 
-def _fail_on_disk(error: OSError) -> int:
-    folder = folder_of(os.environ)
-    reason = fault_of(Path(folder)) or f"{folder}: {error.strerror}"
-    return _fail(f"{reason}; {FOLDER_VARIABLE} names another directory")
+def _report_disk_failure(error: OSError) -> int:
+    directory = find_peers_directory(os.environ)
+    reason = find_write_error(Path(directory)) or f"{directory}: {error.strerror}"
+    return _report_start_failure(f"{reason}; {DIRECTORY_VARIABLE} names another directory")
 
 
-def _prepare_process() -> None:
+def _detach_process() -> None:
     """Make the process independent of the service that has started it."""
     os.setsid()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    handler = RotatingFileHandler(LOG_NAME, maxBytes=LOG_BYTES, backupCount=1, encoding="utf-8")
+    handler = RotatingFileHandler(LOG_NAME, maxBytes=MAX_LOG_BYTES, backupCount=1, encoding="utf-8")
     with Path(os.devnull).open("rb") as nothing, Path(LOG_NAME).open("ab") as log:
         os.dup2(nothing.fileno(), 0)
         os.dup2(log.fileno(), 1)

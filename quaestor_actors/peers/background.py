@@ -1,4 +1,4 @@
-"""Runs a function that may block beside the event loop."""
+"""Runs a blocking function on a thread, so that the event loop keeps running."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-async def in_background(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Return the function's result. Unlike threads of asyncio's own, this one never delays the end of the process."""
+async def run_in_daemon_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run a function on a daemon thread and return its result. Unlike asyncio's, it never delays exit."""
     loop = asyncio.get_running_loop()
     result: asyncio.Future[T] = loop.create_future()
 

@@ -7,30 +7,33 @@ from collections.abc import Callable
 
 from quaestor_actors.core.store_requests import ChangeStore
 
-AT_ONCE = 50
-"""If hundreds of members join together, etcd still answers each change in time. More would not be faster."""
+MAX_CHANGES_IN_FLIGHT = 50
+"""The maximum number of changes that are sent to etcd and not yet answered.
+
+If hundreds of members join together, etcd still answers each change in time. More would not be faster.
+"""
 
 
 class ChangeQueue:
-    """The changes that are under way, and those that wait."""
+    """A queue that limits the number of changes that are in flight to etcd."""
 
     def __init__(self, send: Callable[[ChangeStore], None]) -> None:
-        """Take the function that sends a change."""
+        """Store the function that sends a change."""
         self._send = send
-        self._waiting: deque[ChangeStore] = deque()
-        self._sent = 0
+        self._queued_changes: deque[ChangeStore] = deque()
+        self._in_flight_count = 0
 
     def add(self, change: ChangeStore) -> None:
         """Send a change, now or later."""
-        self._waiting.append(change)
+        self._queued_changes.append(change)
         self._send_next()
 
-    def answered(self) -> None:
-        """Note that etcd has answered a change, or that it has failed."""
-        self._sent -= 1
+    def on_change_answered(self) -> None:
+        """Record that etcd has answered a change, or that it has failed, and send the next one."""
+        self._in_flight_count -= 1
         self._send_next()
 
     def _send_next(self) -> None:
-        while self._waiting and self._sent < AT_ONCE:
-            self._sent += 1
-            self._send(self._waiting.popleft())
+        while self._queued_changes and self._in_flight_count < MAX_CHANGES_IN_FLIGHT:
+            self._in_flight_count += 1
+            self._send(self._queued_changes.popleft())

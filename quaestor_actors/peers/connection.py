@@ -11,18 +11,18 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
-from quaestor_actors.cluster.door import MAX_LINE_BYTES, Message, credentials_of, line_of
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, Message, encode_line, read_peer_credentials
 from quaestor_actors.core.process_id import ProcessId
 
-MAX_DEPTH = 50
-"""How deep the objects and lists of a message may be nested."""
-STUCK_S = 5.0
-"""A process that reads nothing for this time hangs."""
+MAX_NESTING_DEPTH = 50
+"""The maximum depth to which the objects and lists of a message may be nested."""
+STUCK_READER_TIMEOUT_S = 5.0
+"""The seconds after which a process that reads nothing counts as hung."""
 
 
-class Connection(asyncio.Protocol):
+class ControlConnection(asyncio.Protocol):
     """A connection with a service or a command."""
 
     _transport: asyncio.Transport
@@ -32,31 +32,31 @@ class Connection(asyncio.Protocol):
         number: int,
         *,
         refusal: str,
-        received: Callable[[Connection, Message], None],
-        lost: Callable[[Connection], None],
+        on_message: Callable[[ControlConnection, Message], None],
+        on_closed: Callable[[ControlConnection], None],
     ) -> None:
-        """Begin.
+        """Store the connection's number and callbacks.
 
         Args:
             number: that of the connection.
             refusal: why the daemon takes no further connection; empty: it does.
-            received: gets the messages.
-            lost: called at the end.
+            on_message: gets the messages.
+            on_closed: called at the end.
         """
         self.number = number
-        self.begun_at = boot_clock()
+        self.opened_at = read_boot_clock()
         self.process: ProcessId | None = None
         """The process at the other end."""
         self._refusal = refusal
-        self._received = received
-        self._lost = lost
-        self._rest = b""
-        self._lines: deque[bytes] = deque()
-        self._is_held = False
+        self._on_message = on_message
+        self._on_closed = on_closed
+        self._partial_line = b""
+        self._pending_lines: deque[bytes] = deque()
+        self._is_paused = False
         self._stuck_since: float | None = None
-        self._room = asyncio.Event()
-        """Whether the process has read most of what was sent, or never will."""
-        self._room.set()
+        self._writable_event = asyncio.Event()
+        """The event that is set while the process has read most of what was sent, or never will."""
+        self._writable_event.set()
 
     @property
     def is_closing(self) -> bool:
@@ -65,27 +65,27 @@ class Connection(asyncio.Protocol):
 
     @property
     def unread_bytes(self) -> int:
-        """How much the process has yet to read."""
+        """The number of bytes in the write buffer that the process has yet to read."""
         return self._transport.get_write_buffer_size()
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         """Whether the process has read most of what was sent."""
-        return self._room.is_set()
+        return self._writable_event.is_set()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Look up the process at the other end. Only this user's, and root's, may talk to the daemon."""
         assert isinstance(transport, asyncio.Transport)  # noqa: S101 - that of a stream socket
         self._transport = transport
         connected: socket.socket = transport.get_extra_info("socket")
-        pid, uid, _ = credentials_of(connected)
+        pid, uid, _ = read_peer_credentials(connected)
         if uid not in {0, os.geteuid()}:
             self.refuse("input", "this peers daemon belongs to another user")
             return
         if self._refusal:
             self.refuse("input", self._refusal)
             return
-        ticks = start_ticks(pid) if pid else None
+        ticks = read_start_ticks(pid) if pid else None
         if ticks is None:
             self.refuse("input", "the peers daemon cannot see this process: it runs in another container")
             return
@@ -93,67 +93,70 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Handle all whole lines."""
-        *lines, self._rest = (self._rest + data).split(b"\n")
-        self._lines += lines
+        *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+        self._pending_lines += lines
         self._handle_lines()
-        if len(self._rest) > MAX_LINE_BYTES:
+        if len(self._partial_line) > MAX_LINE_BYTES:
             self.refuse("input", f"a message is longer than {MAX_LINE_BYTES:,} bytes")
 
-    def hold(self) -> None:
-        """Handle no further message before `release`."""
-        self._is_held = True
+    def pause_messages(self) -> None:
+        """Handle no further message before `resume_messages`."""
+        self._is_paused = True
         self._transport.pause_reading()
 
-    def release(self) -> None:
-        """Go on to handle messages."""
-        self._is_held = False
+    def resume_messages(self) -> None:
+        """Continue to handle messages."""
+        self._is_paused = False
         self._transport.resume_reading()
         self._handle_lines()
 
     def _handle_lines(self) -> None:
-        while self._lines and not self._is_held and not self.is_closing:
+        while self._pending_lines and not self._is_paused and not self.is_closing:
             try:
-                message = _parsed(self._lines.popleft())
+                message = _parse_message(self._pending_lines.popleft())
             except (ValueError, RecursionError) as error:
                 self.refuse("input", f"each line must be a JSON object: {str(error)[:200]}")
                 return
-            self._received(self, message)
+            self._on_message(self, message)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Report the end."""
-        self._room.set()
-        self._lost(self)
+        """Wake waiting writers, and report that the connection has ended."""
+        self._writable_event.set()
+        self._on_closed(self)
 
     def pause_writing(self) -> None:
-        """Note that the process does not read what was sent."""
+        """Record that the process does not read what was sent."""
         self._stuck_since = asyncio.get_running_loop().time()
-        self._room.clear()
+        self._writable_event.clear()
 
     def resume_writing(self) -> None:
-        """Note that it reads again."""
+        """Record that the process reads again."""
         self._stuck_since = None
-        self._room.set()
+        self._writable_event.set()
 
-    async def drained(self) -> None:
+    async def wait_until_writable(self) -> None:
         """Wait until the process has read most of what was sent."""
-        await self._room.wait()
+        await self._writable_event.wait()
 
     def send(self, message: Message) -> None:
         """Send a message."""
-        self.send_line(line_of(message))
+        self.send_line(encode_line(message))
 
     def send_line(self, line: bytes) -> None:
-        """Send a message that is a line already."""
+        """Send a message that is already encoded as a line."""
         if self.is_closing:
             return
-        if self._stuck_since is not None and asyncio.get_running_loop().time() > self._stuck_since + STUCK_S:
-            # When the process runs again, it joins anew, and gets the present state.
+        if (
+            self._stuck_since is not None
+            and asyncio.get_running_loop().time() > self._stuck_since + STUCK_READER_TIMEOUT_S
+        ):
+            # When the process runs again, it joins anew, and gets the current state.
             self._transport.abort()
             return
         self._transport.write(line)
 
     def refuse(self, kind: str, reason: str) -> None:
-        """Say why the daemon does not go on, and close the connection."""
+        """Tell the process why the daemon refuses it, and close the connection."""
         self.send({"refused": {"kind": kind, "reason": reason}})
         self.close()
 
@@ -162,10 +165,10 @@ class Connection(asyncio.Protocol):
         self._transport.close()
         if self._transport.get_write_buffer_size():
             # The process may never read it.
-            asyncio.get_running_loop().call_later(STUCK_S, self._transport.abort)
+            asyncio.get_running_loop().call_later(STUCK_READER_TIMEOUT_S, self._transport.abort)
 
 
-def _parsed(line: bytes) -> dict[str, Any]:
+def _parse_message(line: bytes) -> dict[str, Any]:
     """Return the message of a line.
 
     Raises:
@@ -185,22 +188,22 @@ def _parsed(line: bytes) -> dict[str, Any]:
 
 def _check_depth(message: Message) -> None:
     level: list[Any] = [message]
-    for _ in range(MAX_DEPTH):
+    for _ in range(MAX_NESTING_DEPTH):
         inner = (each.values() if isinstance(each, dict) else each for each in level if isinstance(each, dict | list))
         level = [value for values in inner for value in values]
         if not level:
             return
-    raise ValueError(f"it is nested more than {MAX_DEPTH} times")
+    raise ValueError(f"it is nested more than {MAX_NESTING_DEPTH} times")
 
 
-def _not_json(name: str) -> NoReturn:
+def _reject_json_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is no JSON")
 
 
-def _finite(text: str) -> float:
+def _parse_finite_float(text: str) -> float:
     if math.isinf(found := float(text)):
         raise ValueError(f"{text} is too large")
     return found
 
 
-_DECODER = json.JSONDecoder(parse_constant=_not_json, parse_float=_finite)
+_DECODER = json.JSONDecoder(parse_constant=_reject_json_constant, parse_float=_parse_finite_float)

@@ -1,4 +1,4 @@
-"""The daemon: it opens the door, keeps everything running, and ends when no member needs it."""
+"""The peers daemon: it serves the control socket, runs all parts, and exits when no member needs it."""
 
 from __future__ import annotations
 
@@ -15,101 +15,107 @@ from enum import Enum, auto
 from resource import RLIMIT_NOFILE, getrlimit
 from typing import Any
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
-from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.peers.connection import Connection
-from quaestor_actors.peers.directory import BACKLOG, DaemonFolder, has_socket, remove_socket
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.peers.connection import ControlConnection
+from quaestor_actors.peers.daemon_directory import LISTEN_BACKLOG, DaemonDirectory, has_socket, remove_socket
 from quaestor_actors.peers.own_etcd import OwnEtcd
-from quaestor_actors.peers.parts import Parts
-from quaestor_actors.peers.records import Records
-from quaestor_actors.peers.requests import Requests
-from quaestor_actors.peers.sessions import Sessions
-from quaestor_actors.peers.shown import services, shown
+from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.peers.records import GroupEventLog
+from quaestor_actors.peers.requests import RequestDispatcher
+from quaestor_actors.peers.sessions import SessionPool
+from quaestor_actors.peers.snapshot import build_snapshot, list_services
 
-LOOK_S = 1.0
-SPARE_FILES = 50
-"""Files that the daemon needs besides two for each member."""
+CHECK_INTERVAL_S = 1.0
+RESERVED_FILES = 50
+"""The number of open files that the daemon needs besides two for each member."""
 
 
-class End(Enum):
+class DaemonExitReason(Enum):
     """Why the daemon ends."""
 
     IDLE = auto()
     STOPPED = auto()
-    """By SIGTERM. A member starts the next daemon, which may be of another version."""
+    """The daemon got SIGTERM. A member starts the next daemon, which may be of another version."""
     BROKEN = auto()
-    """By an error. Its parent starts the next daemon at once."""
+    """The daemon had an error. Its parent starts the next daemon at once."""
     LOST = auto()
-    """Its folder was removed, and the data of its etcd with it."""
+    """The daemon's directory was removed, and the data of its etcd with it."""
 
 
-class Daemon:
-    """The daemon in one folder, which is the working directory."""
+class PeersDaemon:
+    """The peers daemon of one directory, which is its working directory."""
 
-    _stop: asyncio.Event
+    _stop_event: asyncio.Event
 
-    def __init__(self, folder: DaemonFolder, door: socket.socket, *, etcd: int | None, idle_s: float) -> None:
-        """Begin nothing yet.
+    def __init__(
+        self, directory: DaemonDirectory, control_socket: socket.socket, *, etcd: int | None, idle_s: float
+    ) -> None:
+        """Create the daemon's parts, without starting them.
 
         Args:
-            folder: the folder, locked.
-            door: the socket, listening.
+            directory: the directory, locked.
+            control_socket: the socket, listening.
             etcd: the pid of the daemon's own etcd; None: it starts when a member needs it.
             idle_s: how long the daemon waits for the next member after the last one.
         """
-        self._folder = folder
-        self._door = door
+        self._directory = directory
+        self._control_socket = control_socket
         self._idle_s = idle_s
-        self._connections: dict[int, Connection] = {}
-        self._last_number = 0
-        self._most_connections = (getrlimit(RLIMIT_NOFILE)[0] - SPARE_FILES) // 2
-        self._followers: dict[int, list[dict[str, Any]] | None] = {}
+        self._connections: dict[int, ControlConnection] = {}
+        self._last_connection_number = 0
+        self._max_connections = (getrlimit(RLIMIT_NOFILE)[0] - RESERVED_FILES) // 2
+        self._service_followers: dict[int, list[dict[str, Any]] | None] = {}
         """The connections that follow the services, each with the last list that it got."""
         self._etcd = OwnEtcd(etcd)
-        self._mark = ProcessMark(Role.PEERS_DAEMON, folder.path)
-        self._records = Records()
-        self._sessions = Sessions(
+        self._process_lock = ProcessLock(ProcessRole.PEERS_DAEMON, directory.path)
+        self._records = GroupEventLog()
+        self._sessions = SessionPool(
             loop=self,
             connections=self._connections,
             records=self._records,
-            members_changed=self._services_changed,
-            fault=lambda store: self._etcd.fault if store.is_own else self._parts.fault(store),
+            on_members_changed=self._notify_service_followers,
+            get_etcd_error=lambda store: self._etcd.recent_error if store.is_own else self._parts.get_etcd_error(store),
             idle_s=idle_s,
         )
-        self._parts = Parts(self._sessions, self._connections, self._records, self)
-        self._requests = Requests(self._sessions, self._etcd, self._parts, self)
+        self._parts = LazyComponents(self._sessions, self._connections, self._records, self)
+        self._requests = RequestDispatcher(self._sessions, self._etcd, self._parts, self)
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_broken = False
         self._log = logging.getLogger("daemon")
 
     def run(self) -> int:
-        """Run until the daemon ends, and return the exit code. It is not 0 if another daemon must go on at once."""
-        return int(asyncio.run(self._run()) is End.BROKEN)
+        """Run until the daemon ends, and return the exit code. It is not 0 if another must start at once."""
+        return int(asyncio.run(self._serve_until_exit()) is DaemonExitReason.BROKEN)
 
-    async def _run(self) -> End:
-        self._stop = asyncio.Event()
+    async def _serve_until_exit(self) -> DaemonExitReason:
+        self._stop_event = asyncio.Event()
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(self._loop_failed)
-        loop.add_signal_handler(signal.SIGTERM, self._stop.set)
-        self._etcd.begin()
-        server = await loop.create_unix_server(self._connect, sock=self._door, backlog=BACKLOG)
+        loop.set_exception_handler(self._on_loop_exception)
+        loop.add_signal_handler(signal.SIGTERM, self._stop_event.set)
+        self._etcd.watch_adopted_process()
+        server = await loop.create_unix_server(
+            self._create_connection, sock=self._control_socket, backlog=LISTEN_BACKLOG
+        )
         self._log.info("the peers daemon runs, pid %d", os.getpid())
-        for store in self._sessions.to_resume():
-            self.spawn(self._requests.resume(store))
-        end = await self._until_end()
-        if end is End.BROKEN:
+        for store in self._sessions.claim_stores_to_resume():
+            self.spawn(self._requests.resume_shared_etcd(store))
+        end = await self._wait_for_exit_reason()
+        if end is DaemonExitReason.BROKEN:
             return end
         # A service that connects from now on finds no socket, and starts the next daemon.
         remove_socket()
         server.close()
         for connection in tuple(self._connections.values()):
             connection.close()
-        if end is End.LOST:
+        if end is DaemonExitReason.LOST:
             # The next daemon waits for the end of this one, and knows nothing of its leader.
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._stop.wait(), max(0.0, self._sessions.terms_end_at() - boot_clock()))
-        await self._sessions.close(is_over=end is not End.STOPPED)
+                await asyncio.wait_for(
+                    self._stop_event.wait(), max(0.0, self._sessions.compute_latest_term_end() - read_boot_clock())
+                )
+        await self._sessions.close(is_over=end is not DaemonExitReason.STOPPED)
         for task in self._tasks:
             task.cancel()
         await self._parts.close()
@@ -118,29 +124,29 @@ class Daemon:
         self._log.info("the peers daemon ends")
         return end
 
-    async def _until_end(self) -> End:
+    async def _wait_for_exit_reason(self) -> DaemonExitReason:
         """Wait until the daemon has to end, and return the reason."""
         busy_at = time.monotonic()
         while True:
             try:
-                await asyncio.wait_for(self._stop.wait(), LOOK_S)
+                await asyncio.wait_for(self._stop_event.wait(), CHECK_INTERVAL_S)
             except TimeoutError:
                 pass
             else:
-                return End.BROKEN if self._is_broken else End.STOPPED
-            if self._folder.is_lost():
-                self._log.error("%s was removed: the groups of this machine begin anew", self._folder.path)
-                return End.LOST
+                return DaemonExitReason.BROKEN if self._is_broken else DaemonExitReason.STOPPED
+            if self._directory.is_lost():
+                self._log.error("%s was removed: the groups of this machine begin anew", self._directory.path)
+                return DaemonExitReason.LOST
             if not has_socket():
                 self._log.error("the socket was removed: the next daemon creates it again")
-                return End.BROKEN
+                return DaemonExitReason.BROKEN
             self._sessions.close_unused()
-            self._parts.look()
-            self._etcd.keep_log_small()
+            self._parts.poll()
+            self._etcd.maintain_log_and_data()
             if self._sessions.has_members():
                 busy_at = time.monotonic()
             elif time.monotonic() - busy_at > self._idle_s:
-                return End.IDLE
+                return DaemonExitReason.IDLE
 
     # The event loop, for sessions
 
@@ -148,68 +154,68 @@ class Daemon:
         """Run a coroutine as a task; an exception in it ends the daemon, and services start the next one."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
-        task.add_done_callback(self._finished)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _finished(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._crashed(error, "a task has failed")
+            self._stop_after_error(error, "a task has failed")
 
-    def _loop_failed(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if isinstance(error, OSError) and error.errno in {errno.EMFILE, errno.ENFILE}:
             # asyncio accepts the next connection after a second.
             self._log.error("a service must wait: %s", error.strerror)
         else:
-            self._crashed(error, context["message"])
+            self._stop_after_error(error, context["message"])
 
-    def _crashed(self, error: BaseException | None, message: str) -> None:
+    def _stop_after_error(self, error: BaseException | None, message: str) -> None:
         self._log.error("%s", message, exc_info=error)
         self._is_broken = True
-        self._stop.set()
+        self._stop_event.set()
 
     # Connections
 
-    def _connect(self) -> Connection:
-        self._last_number += 1
+    def _create_connection(self) -> ControlConnection:
+        self._last_connection_number += 1
         refusal = (
             f"the peers daemon has {len(self._connections)} connections, as many as its limit of open files allows: "
             "raise that limit (ulimit -Hn) for the services"
         )
-        connection = Connection(
-            self._last_number,
-            refusal=refusal if len(self._connections) >= self._most_connections else "",
-            received=self._received,
-            lost=self._lost,
+        connection = ControlConnection(
+            self._last_connection_number,
+            refusal=refusal if len(self._connections) >= self._max_connections else "",
+            on_message=self._handle_message,
+            on_closed=self._on_connection_lost,
         )
         self._connections[connection.number] = connection
         return connection
 
-    def _lost(self, connection: Connection) -> None:
+    def _on_connection_lost(self, connection: ControlConnection) -> None:
         del self._connections[connection.number]
-        self._followers.pop(connection.number, None)
-        self._requests.lost(connection)
-        self._services_changed()
+        self._service_followers.pop(connection.number, None)
+        self._requests.on_connection_lost(connection)
+        self._notify_service_followers()
 
-    def _received(self, connection: Connection, message: Message) -> None:
+    def _handle_message(self, connection: ControlConnection, message: Message) -> None:
         for name, fields in message.items():
             match name:
                 case "show":
-                    connection.send({"shown": shown(self._sessions, self._parts)})
+                    connection.send({"shown": build_snapshot(self._sessions, self._parts)})
                 case "services":
-                    self._followers[connection.number] = None
-                    self._services_changed()
+                    self._service_followers[connection.number] = None
+                    self._notify_service_followers()
                 case _:
                     self._requests.handle(connection, name, fields)
 
-    # News for others
+    # Updates for the followers of services
 
-    def _services_changed(self) -> None:
-        if not self._followers:
+    def _notify_service_followers(self) -> None:
+        if not self._service_followers:
             return
-        found = services(self._sessions)
-        for number, before in self._followers.items():
+        found = list_services(self._sessions)
+        for number, before in self._service_followers.items():
             if found != before:
-                self._followers[number] = found
+                self._service_followers[number] = found
                 self._connections[number].send({"services": found})

@@ -15,41 +15,41 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-from quaestor_actors.adapters.etcd.first_start import LOST_LOG, has_lost_log, undo_unfinished_start
+from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON, has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.keeper.program import execute_etcd
-from quaestor_actors.core.etcd.flags import PREFIX
+from quaestor_actors.core.etcd.flags import VARIABLE_PREFIX
 from quaestor_actors.util import running_code
-from quaestor_actors.util.etcd_program import version_of
+from quaestor_actors.util.etcd_program import detect_etcd_version
 
-ALONE_NAME = "etcd"
-"""The name of the etcd for groups on this machine alone. Its files begin with that."""
+STANDALONE_ETCD_NAME = "etcd"
+"""The name of the etcd for groups on this machine alone, and the prefix of its files."""
 
-ARGUMENTS = (
-    *("--name=peers", f"--data-dir={ALONE_NAME}", "--initial-cluster=peers=unix://localhost:2"),
+STANDALONE_ARGUMENTS = (
+    *("--name=peers", f"--data-dir={STANDALONE_ETCD_NAME}", "--initial-cluster=peers=unix://localhost:2"),
     *("--listen-client-urls=unix://localhost:1", "--advertise-client-urls=unix://localhost:1"),
     *("--listen-peer-urls=unix://localhost:2", "--initial-advertise-peer-urls=unix://localhost:2"),
     # It is alone, and still waits for other candidates before each start. This is the least time.
     *("--heartbeat-interval=100", "--election-timeout=500"),
 )
-"""The addresses are relative to the working directory. etcd wants a name and a number."""
+"""The standalone etcd's arguments. Its sockets are in the working directory, named like host:port."""
 
 
 class EtcdPlan(NamedTuple):
     """How the daemon starts an etcd."""
 
     name: str
-    """Its files begin with that."""
+    """The name of the etcd, which is the prefix of its files."""
     module: str
-    """The module that becomes this etcd."""
-    data: str
+    """The module that runs as a program and replaces itself by this etcd."""
+    data_directory: str
     """Its data directory."""
     arguments: tuple[str, ...] = ()
-    """Those of the module, after the pid of its parent and the program."""
+    """The module's arguments, which follow the pid of its parent and the program."""
     is_adopted: bool = False
-    """Whether the daemon's parent becomes its parent, so that it outlives the daemon."""
+    """Whether the daemon's parent adopts the etcd, so that it outlives the daemon."""
 
 
-ALONE = EtcdPlan(ALONE_NAME, "quaestor_actors.peers.etcd_process", ALONE_NAME)
+STANDALONE_PLAN = EtcdPlan(STANDALONE_ETCD_NAME, "quaestor_actors.peers.etcd_process", STANDALONE_ETCD_NAME)
 
 
 def fork_etcd(program: str) -> int:
@@ -58,7 +58,7 @@ def fork_etcd(program: str) -> int:
     if pid := os.fork():
         return pid
     try:
-        _become_etcd(parent, program)
+        _exec_standalone_etcd(parent, program)
     finally:
         os._exit(1)
 
@@ -69,7 +69,7 @@ def spawn_etcd(program: str, plan: EtcdPlan) -> int:
     Raises:
         OSError: the system cannot start a process now.
     """
-    module = running_code.build_command(plan.module)
+    module = running_code.build_module_command(plan.module)
     if plan.is_adopted:
         # The shell ends at once.
         shell = ["sh", "-c", '"$@" >/dev/null 2>&1 & echo $!', "sh"]
@@ -78,7 +78,7 @@ def spawn_etcd(program: str, plan: EtcdPlan) -> int:
     return os.posix_spawn(module[0], [*module, str(os.getpid()), program, *plan.arguments], os.environ)
 
 
-def running_etcd(name: str) -> int | None:
+def find_running_etcd(name: str) -> int | None:
     """Return the pid of an etcd that an earlier daemon has started; None: there is none."""
     lock = os.open(f"{name}.lock", os.O_RDWR | os.O_CREAT, 0o600)
     try:
@@ -91,32 +91,32 @@ def running_etcd(name: str) -> int | None:
         os.close(lock)
 
 
-def _become_etcd(parent: int, program: str) -> None:
+def _exec_standalone_etcd(parent: int, program: str) -> None:
     """Replace this process by the etcd for groups on this machine alone."""
-    begin(parent, ALONE_NAME)
-    data = Path(ALONE_NAME).absolute()
+    prepare_etcd_process(parent, STANDALONE_ETCD_NAME)
+    data = Path(STANDALONE_ETCD_NAME).absolute()
     undo_unfinished_start(data)
     if has_lost_log(data):
         remedy = f"move {data / 'member'} away, and run `quaestor restore` with a backup"
         # The daemon reports the last error in etcd's log.
-        os.write(2, json.dumps({"level": "fatal", "msg": f"{LOST_LOG}; {remedy}"}).encode() + b"\n")
+        os.write(2, json.dumps({"level": "fatal", "msg": f"{LOST_LOG_REASON}; {remedy}"}).encode() + b"\n")
         os._exit(1)
     # There is nobody to compare its data with.
-    become(program, ARGUMENTS, checks=False)
+    exec_etcd(program, STANDALONE_ARGUMENTS, checks_corruption=False)
 
 
-def begin(parent: int, name: str) -> None:
+def prepare_etcd_process(parent: int, name: str) -> None:
     """Have this process end with its parent, and give it the log and the lock of an etcd."""
     # Imported here, so that the daemon starts sooner.
-    from quaestor_actors.adapters.machine.parent_process import die_with  # noqa: PLC0415
+    from quaestor_actors.adapters.machine.parent_process import die_with_parent_pid  # noqa: PLC0415
 
     # An orderly end could take minutes: etcd waits for its connections to lost hosts.
-    die_with(parent)
+    die_with_parent_pid(parent)
     log = os.open(f"{name}.log", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     os.dup2(log, 1)
     os.dup2(log, 2)
     # etcd keeps this descriptor, and the lock with it. If an earlier daemon was killed, its etcd ends soon, and removes
-    # the sockets in this folder. The next etcd must not create its own before that.
+    # the sockets in this directory. The next etcd must not create its own before that.
     lock = os.open(f"{name}.lock", os.O_RDWR | os.O_CREAT, 0o600)
     fcntl.flock(lock, fcntl.LOCK_EX)
     os.set_inheritable(lock, True)  # noqa: FBT003 - it has no name
@@ -124,19 +124,26 @@ def begin(parent: int, name: str) -> None:
     os.write(lock, str(os.getpid()).encode())
 
 
-def become(program: str, arguments: Iterable[str], *, checks: bool = True) -> NoReturn:
+def exec_etcd(program: str, arguments: Iterable[str], *, checks_corruption: bool = True) -> NoReturn:
     """Replace this process by etcd, in the working directory.
 
     Args:
         program: the path of etcd.
         arguments: those that depend on the groups' hosts.
-        checks: whether etcd compares its data with those of others. If they differ at its start, it ends.
+        checks_corruption: whether etcd compares its data with those of others. If they differ at its start, it ends.
     """
     # Variables such as ETCD_DATA_DIR are meant for another etcd.
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(VARIABLE_PREFIX)}
     command = [*arguments, "--log-level=warn"]
-    execute_etcd(program, version_of(program), command, environment, checks=checks, is_attended=True)
+    execute_etcd(
+        program,
+        detect_etcd_version(program),
+        command,
+        environment,
+        checks_corruption=checks_corruption,
+        is_attended=True,
+    )
 
 
 if __name__ == "__main__":
-    _become_etcd(int(sys.argv[1]), sys.argv[2])
+    _exec_standalone_etcd(int(sys.argv[1]), sys.argv[2])

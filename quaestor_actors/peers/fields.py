@@ -7,52 +7,52 @@ from collections.abc import Mapping
 from math import inf
 from typing import Any
 
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.core.peers.joining import UnusableMessageError
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.core.peers.join_request import UnusableMessageError
 
 MAX_VALUE_BYTES = 1_000_000
-"""etcd takes requests of 1.5 MB."""
+"""The maximum size of a value. etcd takes requests of 1.5 MB."""
 MAX_CHANGE_BYTES = 1_100_000
-"""Of a change of a shared state: a value of `MAX_VALUE_BYTES` and some more keys."""
+"""The maximum size of a change of a shared state: a value of `MAX_VALUE_BYTES` and some more keys."""
 MAX_KEYS = 100
-"""So many keys of a shared state can change together. etcd takes 128, and the daemon needs some itself."""
+"""The maximum number of keys in one change. etcd takes 128, and the daemon needs some itself."""
 MAX_TEXT_BYTES = 512
-"""Of keys and names."""
-MOST_WAIT_S = 86_400.0
+"""The maximum size of a key or a name."""
+MAX_WAIT_S = 86_400.0
 """The longest time for which a member can wait for an answer."""
-_GREATEST = 2**63 - 1
+_MAX_INT64 = 2**63 - 1
 
 
 def read_number(fields: Mapping[str, Any], name: str) -> int:
-    """Return a whole number."""
+    """Return a field that must be a non-negative integer."""
     found = fields.get(name)
-    if not isinstance(found, int) or isinstance(found, bool) or not 0 <= found <= _GREATEST:
+    if not isinstance(found, int) or isinstance(found, bool) or not 0 <= found <= _MAX_INT64:
         raise UnusableMessageError(f"{name} must be a number")
     return found
 
 
-def read_text(fields: Mapping[str, Any], name: str, *, is_needed: bool = False) -> str:
-    """Return a short text; a missing one is empty."""
+def read_text(fields: Mapping[str, Any], name: str, *, is_required: bool = False) -> str:
+    """Return a field that must be a short text; a missing one is empty."""
     found = fields.get(name) or ""
     if not isinstance(found, str) or len(found.encode()) > MAX_TEXT_BYTES:
         raise UnusableMessageError(f"{name} must be a text of at most {MAX_TEXT_BYTES} bytes")
-    if is_needed and not found:
+    if is_required and not found:
         raise UnusableMessageError(f"{name} is missing")
     return found
 
 
 def read_value(fields: Mapping[str, Any]) -> str | None:
-    """Return a long text, or None."""
+    """Return the field `value`, which is a long text or None."""
     found = fields.get("value")
     if found is not None and (not isinstance(found, str) or len(found.encode()) > MAX_VALUE_BYTES):
         raise UnusableMessageError(f"value must be a text of at most {MAX_VALUE_BYTES:,} bytes, or null")
     return found
 
 
-def read_letter(fields: Mapping[str, Any]) -> Message:
+def read_envelope(fields: Mapping[str, Any]) -> Message:
     """Return a message for one member, for the leader or for all."""
     to = fields.get("to")
-    found = {"to": None if to is None else read_text(fields, "to", is_needed=True), **_content(fields)}
+    found = {"to": None if to is None else read_text(fields, "to", is_required=True), **_read_content(fields)}
     if (trace := fields.get("trace")) is None:
         return found
     if not isinstance(trace, dict) or not all(isinstance(value, str) for value in trace.values()):
@@ -63,47 +63,51 @@ def read_letter(fields: Mapping[str, Any]) -> Message:
 def read_question(fields: Mapping[str, Any]) -> Message:
     """Return a message that needs an answer."""
     timeout_s, until = fields.get("timeout_s"), fields.get("until")
-    if not _is_duration(timeout_s) or not _is_duration(until, most_s=inf):
-        raise UnusableMessageError(f"timeout_s must be seconds from 0 to {MOST_WAIT_S:g}, and until a time")
-    key = read_text(fields, "key", is_needed=True)
-    return {**read_letter(fields), "id": fields.get("id"), "key": key, "timeout_s": timeout_s, "until": until}
+    if not _is_duration(timeout_s) or not _is_duration(until, max_s=inf):
+        raise UnusableMessageError(f"timeout_s must be seconds from 0 to {MAX_WAIT_S:g}, and until a time")
+    key = read_text(fields, "key", is_required=True)
+    return {**read_envelope(fields), "id": fields.get("id"), "key": key, "timeout_s": timeout_s, "until": until}
 
 
-def _is_duration(value: object, *, most_s: float = MOST_WAIT_S) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool) and 0 <= value <= most_s
+def _is_duration(value: object, *, max_s: float = MAX_WAIT_S) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool) and 0 <= value <= max_s
 
 
 def read_answer(fields: Mapping[str, Any]) -> Message:
     """Return a member's answer to a message, or its failure."""
-    found = {"key": read_text(fields, "key", is_needed=True), **_content(fields)}
+    found = {"key": read_text(fields, "key", is_required=True), **_read_content(fields)}
     if kind := read_text(fields, "kind"):
         found |= {"kind": kind, "reason": str(fields.get("reason") or "")}
     return found
 
 
-def _content(fields: Mapping[str, Any]) -> dict[str, str]:
-    """Return the content of a message, which the daemon does not look at."""
+def _read_content(fields: Mapping[str, Any]) -> dict[str, str]:
+    """Return the content of a message, which the daemon does not interpret."""
     found = {name: fields[name] for name in ("body", "bytes") if name in fields}
     if not all(isinstance(each, str) for each in found.values()):
         raise UnusableMessageError("body must be the text of a JSON value, and bytes a text in base64")
     return found
 
 
-def read_follow(fields: Mapping[str, Any]) -> Message:
-    """Return the wish to follow a shared state."""
+def read_follow_request(fields: Mapping[str, Any]) -> Message:
+    """Return a request to follow a shared state."""
     since = None if fields.get("since") is None else read_number(fields, "since")
-    state = read_text(fields, "state", is_needed=True)
+    state = read_text(fields, "state", is_required=True)
     return {"id": fields.get("id"), "state": state, "since": since, "unsafe": fields.get("unsafe") is True}
 
 
-def read_place(fields: Mapping[str, Any]) -> Message:
-    """Return a key of a shared state."""
-    return {name: read_text(fields, name, is_needed=True) for name in ("state", "key")}
+def read_state_key(fields: Mapping[str, Any]) -> Message:
+    """Return the name of a shared state and one of its keys."""
+    return {name: read_text(fields, name, is_required=True) for name in ("state", "key")}
 
 
 def read_change(fields: Mapping[str, Any]) -> Message:
     """Return a change of a shared state, with its conditions."""
-    state, values, revisions = read_text(fields, "state", is_needed=True), fields.get("values"), fields.get("revisions")
+    state, values, revisions = (
+        read_text(fields, "state", is_required=True),
+        fields.get("values"),
+        fields.get("revisions"),
+    )
     revisions = {} if revisions is None else revisions
     if not isinstance(values, dict) or not isinstance(revisions, dict):
         raise UnusableMessageError("values and revisions must be objects whose keys are those of the state")
@@ -112,7 +116,7 @@ def read_change(fields: Mapping[str, Any]) -> Message:
     for key in (*values, *revisions):
         if not 0 < len(key.encode()) <= MAX_TEXT_BYTES:
             raise UnusableMessageError(f"a key must be a text of 1 to {MAX_TEXT_BYTES} bytes")
-    size = sum(len(key.encode()) + _size_of_json(value) for key, value in values.items())
+    size = sum(len(key.encode()) + _measure_json_value(value) for key, value in values.items())
     if size > MAX_CHANGE_BYTES:
         raise UnusableMessageError(f"a change must have at most {MAX_CHANGE_BYTES:,} bytes, not {size:,}")
     return {
@@ -125,7 +129,7 @@ def read_change(fields: Mapping[str, Any]) -> Message:
     }
 
 
-def _size_of_json(value: object) -> int:
+def _measure_json_value(value: object) -> int:
     """Return the size of a value, which must be the text of a JSON value, or null."""
     if value is None:
         return 0

@@ -14,49 +14,49 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import Spawner, describe_failure, receive_event
-from quaestor_actors.cluster.door import Message
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, describe_failure, receive_event
+from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import Follower, Phase
+from quaestor_actors.core.follower import FollowerPhase, KeyFollower
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, StoreDeniedError, StoreError, WatchBatch
 from quaestor_actors.core.store_requests import (
-    Checked,
     CheckKeys,
     FollowingFailed,
-    ListAll,
-    Listed,
-    Watched,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
+    ListAllKeys,
     WatchKeys,
 )
-from quaestor_actors.peers.connection import Connection
+from quaestor_actors.peers.connection import ControlConnection
 
-PART_BYTES = 200_000
-"""A large state reaches a member in lines of about this size. Other messages to any member come in between."""
+MESSAGE_PART_BYTES = 200_000
+"""The approximate size of the lines in which a large state is sent. Other messages come in between."""
 
 Entry = TypeVar("Entry", bound=KeyValue | Deleted)
 
 
 @dataclass(eq=False, slots=True)
-class Reader:
+class StateReader:
     """One member's request to follow one state."""
 
-    connection: Connection
-    number: Any
-    """The member has given it."""
+    connection: ControlConnection
+    request_id: Any
+    """The id that the member has given its request."""
     since: int | None
-    """The member wants all changes after this revision, as it counts them; None: it wants a copy of the state."""
+    """The member's revision after which it wants all changes; None: it wants a copy of the state."""
     revision: int = 0
-    """The member knows everything up to this revision of etcd; 0: nothing."""
-    trouble: str = ""
-    """Why its copy may be stale, as it was last told."""
-    watch: Watch | None = None
-    """None: it gets nothing more."""
+    """The revision of etcd up to which the member knows everything; 0: it knows nothing."""
+    stale_reason: str = ""
+    """The reason why the member's copy may be stale, as it was last told."""
+    watch: StateWatch | None = None
+    """The watch that serves this reader; None: the reader gets nothing more."""
 
     def send(self, line: bytes) -> None:
-        """Send a line of `_lines`."""
-        self.connection.send_line(b'{"state":{"id":' + json.dumps(self.number).encode() + line)
+        """Send a line from `_encode_lines`, prefixed with this reader's request id."""
+        self.connection.send_line(b'{"state":{"id":' + json.dumps(self.request_id).encode() + line)
 
-    def leave(self) -> None:
+    def leave_watch(self) -> None:
         """Send nothing more. A watch ends with its last reader."""
         watch, self.watch = self.watch, None
         if watch is not None:
@@ -66,122 +66,127 @@ class Reader:
 
     def fail(self, kind: str, reason: str) -> None:
         """Tell the member why it gets nothing more."""
-        self.connection.send({"failed": {"id": self.number, "kind": kind, "reason": reason}})
-        self.leave()
+        self.connection.send({"failed": {"id": self.request_id, "kind": kind, "reason": reason}})
+        self.leave_watch()
 
 
 @dataclass(frozen=True, slots=True)
-class Watches:
+class StateWatches:
     """All watches of shared states in one etcd."""
 
     etcd: EtcdStore
-    loop: Spawner
-    offset: Callable[[], int]
-    """Returns the number that members see added to each revision."""
-    by_prefix: dict[str, set[Watch]] = field(default_factory=dict)
+    loop: TaskSpawner
+    get_revision_offset: Callable[[], int]
+    """A function that returns the offset that is added to each revision that members see."""
+    by_prefix: dict[str, set[StateWatch]] = field(default_factory=dict)
 
-    def add(self, reader: Reader, prefix: str, fault: Callable[[], Awaitable[str]]) -> None:
-        """Begin to serve a reader; `fault` returns why this etcd must not be used, or an empty text."""
-        state = Follower(resumes=True)
+    def add_reader(self, reader: StateReader, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
+        """Start serving a reader; `check_etcd` returns why this etcd must not be used, or an empty text."""
+        state = KeyFollower(resumes_watch=True)
         if reader.since is not None:
-            reader.revision = reader.since - self.offset()
-            state = follower.resume(replace(state, revision=reader.revision, gap=""), _now())
-        Watch(self, prefix, reader, state, fault=fault)
+            reader.revision = reader.since - self.get_revision_offset()
+            state = follower.schedule_watch_resumption(
+                replace(state, revision=reader.revision, relist_reason=""), _read_loop_time()
+            )
+        StateWatch(self, prefix, reader, state, check_etcd=check_etcd)
 
 
-class Watch:
-    """Follows a state for readers that know the same. It waits for a slow reader only if that is its only one."""
+class StateWatch:
+    """Follows a shared state in etcd for readers that know the same about it.
+
+    It waits for a slow reader only if that is its only one.
+    """
 
     def __init__(
         self,
-        watches: Watches,
+        watches: StateWatches,
         prefix: str,
-        reader: Reader,
-        state: Follower,
+        reader: StateReader,
+        state: KeyFollower,
         *,
-        fault: Callable[[], Awaitable[str]] | None = None,
+        check_etcd: Callable[[], Awaitable[str]] | None = None,
         unsent: Sequence[KeyValue | Deleted] = (),
     ) -> None:
-        """Take a reader over, and begin.
+        """Adopt the first reader, and start following the state.
 
         Args:
             watches: this becomes one of them.
             prefix: the beginning of the state's keys.
             reader: the first one.
             state: what the reader knows, with `unsent`.
-            fault: returns why this etcd must not be used, or an empty text; None: it is in use already.
+            check_etcd: returns why this etcd must not be used, or an empty text; None: it is in use already.
             unsent: changes that the reader has yet to get.
         """
-        self._watches, self._prefix, self._state, self._fault = watches, prefix, state, fault
-        self.readers: set[Reader] = set()
-        self._events: asyncio.Queue[follower.Event] = asyncio.Queue(maxsize=1)
+        self._watches, self._prefix, self._state, self._check_etcd = watches, prefix, state, check_etcd
+        self.readers: set[StateReader] = set()
+        self._events: asyncio.Queue[follower.FollowerEvent] = asyncio.Queue(maxsize=1)
         self._is_idle = False
-        """Whether it waits for the next event, and its readers have got everything."""
-        self._requests: list[asyncio.Task[None]] = []
-        """The list, or the watch and its last check."""
-        self._take_over(reader)
+        """Whether the watch waits for the next event, and its readers have got everything."""
+        self._request_tasks: list[asyncio.Task[None]] = []
+        """The tasks of the running etcd requests: the listing, or the watch and its last check."""
+        self._adopt_reader(reader)
         watches.by_prefix.setdefault(prefix, set()).add(self)
-        self._task = watches.loop.spawn(self._run(unsent))
+        self._task = watches.loop.spawn(self._follow_state(unsent))
 
     def close(self) -> None:
-        """End all requests."""
-        for task in (self._task, *self._requests):
+        """Cancel all requests to etcd, and unregister this watch."""
+        for task in (self._task, *self._request_tasks):
             task.cancel()
         self._watches.by_prefix[self._prefix].remove(self)
         if not self._watches.by_prefix[self._prefix]:
             del self._watches.by_prefix[self._prefix]
 
-    def _take_over(self, reader: Reader) -> None:
-        reader.leave()
+    def _adopt_reader(self, reader: StateReader) -> None:
+        reader.leave_watch()
         reader.watch = self
         self.readers.add(reader)
 
-    async def _run(self, unsent: Sequence[KeyValue | Deleted]) -> None:
+    async def _follow_state(self, unsent: Sequence[KeyValue | Deleted]) -> None:
         await self._send_changes(unsent)
         while self.readers:
-            self._state, requests = follower.next_requests(self._state, _now())
+            self._state, requests = follower.take_due_requests(self._state, _read_loop_time())
             for request in requests:
-                self._begin(request)
+                self._start_request(request)
             self._is_idle = True
-            self._merge()
+            self._merge_equivalent_watches()
             event = await receive_event(self._events, self._state)
             self._is_idle = False
-            await self._apply(event)
+            await self._apply_event(event)
 
-    async def _apply(self, event: follower.Event) -> None:
+    async def _apply_event(self, event: follower.FollowerEvent) -> None:
         hashed = event
-        if isinstance(event, Watched):
+        if isinstance(event, KeyChangesReceived):
             hashed = replace(event, batch=replace(event.batch, events=_hash_values(event.batch.events)))
-        state, update = follower.handle(self._state, hashed, _now())
-        was_current, self._state = self._state.is_current, follower.without_trouble(state)
-        if isinstance(event, Watched) and isinstance(update, WatchBatch):
+        state, update = follower.handle_follower_event(self._state, hashed, _read_loop_time())
+        was_current, self._state = self._state.is_current, follower.clear_resolved_outage(state)
+        if isinstance(event, KeyChangesReceived) and isinstance(update, WatchBatch):
             await self._send_changes(event.batch.events)
-        trouble = state.gap if self._state.trouble is None else self._state.trouble.reason
+        stale_reason = state.relist_reason if self._state.outage is None else self._state.outage.reason
         for reader in tuple(self.readers):
             has_copy = reader.since is None and reader.revision > 0
-            if isinstance(update, FollowingFailed) and update.refused and not has_copy:
+            if isinstance(update, FollowingFailed) and update.is_refused and not has_copy:
                 reader.fail("input", update.reason)
             elif reader.since is not None and not state.is_current:
-                reader.fail("gone", f"the changes since {reader.since} are not kept any more: {state.gap}")
-            elif reader.since is None and trouble != reader.trouble:
-                reader.trouble = trouble
-                reader.connection.send({"stale": {"id": reader.number, "reason": trouble or None}})
+                reader.fail("gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}")
+            elif reader.since is None and stale_reason != reader.stale_reason:
+                reader.stale_reason = stale_reason
+                reader.connection.send({"stale": {"id": reader.request_id, "reason": stale_reason or None}})
         if was_current and not state.is_current:
             # Each reader gets the whole state at its own speed.
             for reader in tuple(self.readers)[1:]:
-                Watch(self._watches, self._prefix, reader, self._state)
+                StateWatch(self._watches, self._prefix, reader, self._state)
 
     # Sharing one watch
 
-    def _merge(self) -> None:
+    def _merge_equivalent_watches(self) -> None:
         for other in tuple(self._watches.by_prefix[self._prefix] - {self}):
             for kept, ended in ((other, self), (self, other)):
                 if kept._can_serve(ended):  # noqa: SLF001 - of this class
                     for reader in tuple(ended.readers):
-                        kept._take_over(reader)  # noqa: SLF001 - of this class
+                        kept._adopt_reader(reader)  # noqa: SLF001 - of this class
 
-    def _can_serve(self, other: Watch) -> bool:
-        """Return whether this watch delivers all that the readers of another one lack, and checks what they know."""
+    def _can_serve(self, other: StateWatch) -> bool:
+        """Return whether this watch sends all that another one's readers miss, and checks what they know."""
         if not all(each.readers and each._is_idle and each._state.is_verified for each in (self, other)):  # noqa: SLF001 - of this class
             return False
         own, theirs = self._state, other._state
@@ -194,73 +199,79 @@ class Watch:
     async def _send_changes(self, changes: Sequence[KeyValue | Deleted]) -> None:
         if not changes:
             return
-        revision, offset = changes[-1].mod_revision, self._watches.offset()
+        revision, offset = changes[-1].mod_revision, self._watches.get_revision_offset()
         lines: dict[int, list[bytes]] = {}
         for reader in [each for each in self.readers if each.revision < revision]:
             known = max(reader.revision, changes[0].mod_revision - 1)
             if known not in lines:
                 unknown = (each for each in changes if each.mod_revision > known)
-                lines[known] = list(_lines(self._prefix, unknown, revision, offset, is_whole=False))
+                lines[known] = list(_encode_lines(self._prefix, unknown, revision, offset, is_whole=False))
             if len(self.readers) == 1:
-                await _send_slowly(reader, lines[known])
-            elif reader.connection.has_room:
+                await _send_with_backpressure(reader, lines[known])
+            elif reader.connection.is_writable:
                 for line in lines[known]:
                     reader.send(line)
             else:
-                state = replace(self._state, phase=Phase.NONE, check=None)
-                Watch(self._watches, self._prefix, reader, state, unsent=changes)
+                state = replace(self._state, phase=FollowerPhase.NONE, pending_check=None)
+                StateWatch(self._watches, self._prefix, reader, state, unsent=changes)
                 continue
             reader.revision = revision
 
     # Requests to etcd
 
-    def _begin(self, request: follower.Request) -> None:
-        assert isinstance(request, ListAll | WatchKeys | CheckKeys)  # noqa: S101 - there is no lease
+    def _start_request(self, request: follower.FollowerRequest) -> None:
+        assert isinstance(request, ListAllKeys | WatchKeys | CheckKeys)  # noqa: S101 - there is no lease
         kept = 1 if isinstance(request, CheckKeys) else 0
-        for task in self._requests[kept:]:
+        for task in self._request_tasks[kept:]:
             task.cancel()
-        self._requests[kept:] = [self._watches.loop.spawn(self._perform(request))]
+        self._request_tasks[kept:] = [self._watches.loop.spawn(self._perform_request(request))]
 
-    async def _perform(self, request: ListAll | WatchKeys | CheckKeys) -> None:
+    async def _perform_request(self, request: ListAllKeys | WatchKeys | CheckKeys) -> None:
         etcd, number, answer = self._watches.etcd, request.number, self._events.put
         try:
-            await self._refuse_faulty_etcd()
+            await self._refuse_unusable_etcd()
             match request:
-                case ListAll():
-                    await answer(Listed(number=number, listing=await self._list(tuple(self.readers))))
+                case ListAllKeys():
+                    await answer(
+                        KeysListed(number=number, listing=await self._list_and_send_state(tuple(self.readers)))
+                    )
                 case CheckKeys():
                     is_unchanged = (await etcd.get(self._prefix)).revision == request.unless_revision
-                    await answer(Checked(number=number, listing=None if is_unchanged else await self._list(())))
+                    await answer(
+                        KeysChecked(
+                            number=number, listing=None if is_unchanged else await self._list_and_send_state(())
+                        )
+                    )
                 case WatchKeys():
                     async with aclosing(etcd.watch(self._prefix, from_revision=request.from_revision)) as batches:
                         async for batch in batches:
-                            await answer(Watched(number=number, batch=batch))
+                            await answer(KeyChangesReceived(number=number, batch=batch))
         except StoreError as error:
             await answer(describe_failure(number, error))
 
-    async def _refuse_faulty_etcd(self) -> None:
-        if self._fault is not None and (reason := await self._fault()):
+    async def _refuse_unusable_etcd(self) -> None:
+        if self._check_etcd is not None and (reason := await self._check_etcd()):
             raise StoreDeniedError(reason)
-        self._fault = None
+        self._check_etcd = None
 
-    async def _list(self, readers: Sequence[Reader]) -> Listing:
+    async def _list_and_send_state(self, readers: Sequence[StateReader]) -> Listing:
         """Send readers the whole state, and return it with hashes for its values."""
         entries: list[KeyValue] = []
-        revision, offset = 0, self._watches.offset()
-        async with aclosing(self._watches.etcd.pages(self._prefix, page_bytes=PART_BYTES)) as pages:
+        revision, offset = 0, self._watches.get_revision_offset()
+        async with aclosing(self._watches.etcd.iter_pages(self._prefix, page_bytes=MESSAGE_PART_BYTES)) as pages:
             async for page in pages:
                 revision = page.revision
                 entries += _hash_values(page.entries)
                 for reader in readers:
-                    lines = _lines(self._prefix, page.entries, revision, offset, is_whole=True, has_more=True)
-                    await _send_slowly(reader, lines)
+                    lines = _encode_lines(self._prefix, page.entries, revision, offset, is_whole=True, has_more=True)
+                    await _send_with_backpressure(reader, lines)
         for reader in readers:
-            await _send_slowly(reader, _lines(self._prefix, (), revision, offset, is_whole=True))
-            reader.revision, reader.trouble = revision, ""
+            await _send_with_backpressure(reader, _encode_lines(self._prefix, (), revision, offset, is_whole=True))
+            reader.revision, reader.stale_reason = revision, ""
         return Listing(revision=revision, entries=tuple(entries))
 
 
-def _now() -> float:
+def _read_loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
@@ -268,14 +279,14 @@ def _hash_values(entries: Iterable[Entry]) -> tuple[Entry, ...]:
     return tuple(replace(each, value=str(hash(each.value))) if isinstance(each, KeyValue) else each for each in entries)
 
 
-async def _send_slowly(reader: Reader, lines: Iterable[bytes]) -> None:
+async def _send_with_backpressure(reader: StateReader, lines: Iterable[bytes]) -> None:
     """Send each line when the member has read those before."""
     for line in lines:
-        await reader.connection.drained()
+        await reader.connection.wait_until_writable()
         reader.send(line)
 
 
-def _lines(
+def _encode_lines(
     prefix: str,
     entries: Iterable[KeyValue | Deleted],
     revision: int,
@@ -284,15 +295,15 @@ def _lines(
     is_whole: bool,
     has_more: bool = False,
 ) -> Iterator[bytes]:
-    """Yield messages with entries, but without the beginning, which is another one for each member."""
-    parts = list(_parts(prefix, entries, offset))
+    """Yield the encoded messages for entries, without the prefix that differs for each member."""
+    parts = list(_split_into_parts(prefix, entries, offset))
     for part in parts:
         is_last = part is parts[-1] and not has_more
         fields = {"revision": revision + offset, "entries": part, "is_whole": is_whole, "has_more": not is_last}
         yield b"," + json.dumps(fields, separators=(",", ":")).encode()[1:] + b"}\n"
 
 
-def _parts(prefix: str, entries: Iterable[KeyValue | Deleted], offset: int) -> Iterator[list[Message]]:
+def _split_into_parts(prefix: str, entries: Iterable[KeyValue | Deleted], offset: int) -> Iterator[list[Message]]:
     """Divide entries among messages."""
     part: list[Message] = []
     size = 0
@@ -303,7 +314,7 @@ def _parts(prefix: str, entries: Iterable[KeyValue | Deleted], offset: int) -> I
             size += len(entry.value)
         size += len(entry.key)
         part.append(document)
-        if size > PART_BYTES:
+        if size > MESSAGE_PART_BYTES:
             yield part
             part, size = [], 0
     yield part

@@ -11,30 +11,30 @@ from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, Spawner
-from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
-from quaestor_actors.adapters.machine.watched_process import WatchedProcess, forget, watch
-from quaestor_actors.cluster.door import Message, line_of
+from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, TaskSpawner
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
+from quaestor_actors.adapters.machine.watched_process import WatchedProcess, close_pidfd, open_pidfd
+from quaestor_actors.cluster.control_socket import Message, encode_line
 from quaestor_actors.core.event import Event as RecordedEvent
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.peers import keys, session
-from quaestor_actors.core.peers.group import Group
+from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.peer import to_document
 from quaestor_actors.core.peers.session_state import (
-    Disconnected,
     Effect,
     Event,
-    Forget,
+    ForgetMember,
     GroupChanged,
     HandOverAnswered,
-    Joined,
-    Joining,
-    Leads,
-    LeavingGroup,
-    Local,
-    ProcessEnded,
-    Refused,
-    Session,
+    JoinAccepted,
+    JoinRefused,
+    JoinRequested,
+    LeadershipStatus,
+    LeaveRequested,
+    LocalMember,
+    PeerDisconnected,
+    PeerProcessEnded,
+    PeersSession,
     SessionRules,
     StopLeading,
     WatchProcess,
@@ -50,36 +50,39 @@ from quaestor_actors.core.store_requests import (
     StoreChanged,
 )
 from quaestor_actors.peers.change_queue import ChangeQueue
-from quaestor_actors.peers.connection import Connection
-from quaestor_actors.peers.records import Records
+from quaestor_actors.peers.connection import ControlConnection
+from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenStore
 
 if TYPE_CHECKING:
     from quaestor_actors.peers.links import Link
-    from quaestor_actors.peers.states import States
+    from quaestor_actors.peers.states import SharedStates
 
-TROUBLE_S = 2.0
-"""How long etcd may fail before members hear of it. The daemon's own etcd needs a second to start."""
-NEWS_S = 0.02
-NEWS_FOR_EACH_S = 0.0005
-"""News of members wait so long for more of them, and longer in a large group, because each member gets them. So
-hundreds can join at once. A new leader is sent at once."""
-COPIES_S = 0.02
-"""The pause between looks at whether a new leader has its copies."""
+ERROR_REPORT_DELAY_S = 2.0
+"""The seconds for which etcd may fail before members are told. The daemon's own needs one to start."""
+MIN_UPDATE_DELAY_S = 0.02
+UPDATE_DELAY_PER_MEMBER_S = 0.0005
+"""The delay in which updates about members are batched: its minimum, and the delay per group member.
 
-ABILITIES = ("messages", "states")
-"""The SDK asks for them, because a daemon may run on after an upgrade."""
+It is longer in a large group, because each member gets each update. So hundreds can join at once. A new leader is sent
+at once.
+"""
+COPY_POLL_INTERVAL_S = 0.02
+"""The seconds between two checks whether a new leader's copies of the shared states are up to date."""
+
+DAEMON_CAPABILITIES = ("messages", "states")
+"""The features of this daemon. The SDK checks them, as a daemon may keep running after an upgrade."""
 
 NO_LEADER = "no leader"
 
 
-class LedGroup(NamedTuple):
-    """The present leader of a group, and the begin of its term, for people."""
+class LeaderTerm(NamedTuple):
+    """The current leader of a group, with the start of its term and the reason, for display."""
 
     leader: str
     since: float | None
-    """In seconds since the epoch; None: unknown."""
-    why: str
+    """The start of the term in seconds since the epoch; None: unknown."""
+    reason: str
 
 
 class GroupSession:
@@ -89,15 +92,15 @@ class GroupSession:
         self,
         store: ChosenStore,
         *,
-        loop: Spawner,
-        connections: Mapping[int, Connection],
+        loop: TaskSpawner,
+        connections: Mapping[int, ControlConnection],
         lease: int,
         save_lease: Callable[[int], None],
-        records: Records,
+        records: GroupEventLog,
         members_changed: Callable[[], None],
-        fault: Callable[[], str],
+        explain_etcd_outage: Callable[[], str],
     ) -> None:
-        """Begin.
+        """Create the session, and start its state machine.
 
         Args:
             store: the etcd.
@@ -107,33 +110,33 @@ class GroupSession:
             save_lease: keeps the lease for the next daemon.
             records: the events on disk.
             members_changed: called after members have joined, or left.
-            fault: returns why etcd does not run; empty: that is unknown.
+            explain_etcd_outage: returns why etcd does not run; empty: that is unknown.
         """
         self.store = store
-        self.rules = SessionRules(boot=boot_id(), ttl_s=store.spec.lease_ttl_s)
+        self.rules = SessionRules(boot=read_boot_id(), ttl_s=store.spec.lease_ttl_s)
         self.renewal_s = 0.0
-        """How long the last renewal of the lease took."""
+        """The seconds that the last renewal of the lease took."""
         self._loop = loop
         self._connections = connections
         self._lease = lease
         self._save_lease = save_lease
         self._records = records
         self._members_changed = members_changed
-        self._fault = fault
-        self._watched: dict[int, WatchedProcess] = {}
-        self._informed: set[int] = set()
-        """The connections that know the present state of their group, and get the changes."""
-        self._news: dict[str, dict[str, Any]] = {}
-        self._delayed: dict[int, list[Message]] = {}
-        """By connection: the messages about a term that begins when the member's copies have a restore."""
-        self.terms: dict[str, LedGroup] = {}
+        self._explain_etcd_outage = explain_etcd_outage
+        self._watched_processes: dict[int, WatchedProcess] = {}
+        self._informed_connections: set[int] = set()
+        """The connections that know the current state of their group, and get the changes."""
+        self._pending_updates: dict[str, dict[str, Any]] = {}
+        self._delayed_term_messages: dict[int, list[Message]] = {}
+        """By connection: the messages about a term, delayed until the member's copies include a restore."""
+        self.terms: dict[str, LeaderTerm] = {}
         self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
-        self._trouble_timer: asyncio.TimerHandle | None = None
-        self.trouble = ""
-        """Why etcd has not answered for some time; empty: it does."""
+        self._error_report_timer: asyncio.TimerHandle | None = None
+        self.etcd_error = ""
+        """The reason why etcd has not answered for some time; empty: it answers."""
         self.link: Link | None = None
-        """The way to other hosts; None: there is none."""
+        """The link to the daemons of other hosts; None: there is none."""
         self._log = logging.getLogger("peers")
         self._etcd = EtcdStore(
             store.spec,
@@ -142,10 +145,10 @@ class GroupSession:
             keep_alive_timeout_s=self._keep_alive_timeout_s,
             readable_key=keys.PREFIX,
         )
-        self._states: States | None = None
+        self._states: SharedStates | None = None
         self._performer = RequestPerformer([self._etcd], prefix=keys.PREFIX, owner=None, on_event=self.apply)
         self._changes = ChangeQueue(partial(self._performer.begin, loop))
-        self.state: Session = session.create(now=boot_clock(), lease=lease)
+        self.state: PeersSession = session.create_session(now=read_boot_clock(), lease=lease)
         self.apply(ClockAdvanced())
 
     @property
@@ -154,61 +157,68 @@ class GroupSession:
         # connection would only cost time on a busy machine.
         return self.rules.refresh_s if len(self.store.spec.endpoints) > 1 else self.rules.ttl_s / 2
 
-    def use(self, store: ChosenStore) -> None:
-        """Take the present settings of this session's etcd. The lease and the terms go on."""
+    def update_store(self, store: ChosenStore) -> None:
+        """Use the current settings of this session's etcd. The lease and the terms continue."""
         before, self.store = self.store, store
         if store.spec != before.spec:
             self._log.info("the cluster has changed its settings for etcd, which is at %s", store.name)
             self._loop.spawn(self._etcd.redirect(store.spec, keep_alive_timeout_s=self._keep_alive_timeout_s))
         if self._states is not None:
-            self._states.use(store)
+            self._states.update_store(store)
 
     def apply(self, event: Event) -> None:
-        """Take an event, and do what follows from it."""
+        """Pass an event to the session's state machine, and perform the resulting effects."""
         if self._is_closed:
             return
-        now, before = boot_clock(), self.state
+        now, before = read_boot_clock(), self.state
         if isinstance(event, LeaseHeld):
-            self.renewal_s = now - before.follower.lease_asked_at
+            self.renewal_s = now - before.follower.lease_requested_at
         self.state, effects = session.decide(before, event, now, self.rules)
         lease = 0 if self.state.lease is None else self.state.lease.number
         if lease != self._lease:
             self._lease = lease
             self._save_lease(lease)
-        self._look_at_trouble()
-        self._follow_restore(before, effects)
+        self._check_etcd_error()
+        self._refresh_states_after_restore(before, effects)
         for effect in effects:
-            self._perform(effect)
+            self._perform_effect(effect)
         if isinstance(event, StoreChanged | ChangeFailed):
-            self._changes.answered()
-        if self.state.trouble and (isinstance(event, LeavingGroup) or not before.trouble):
-            self._let_go()
-        if isinstance(event, Joining) and self.trouble:
-            self._send_trouble(event.number)
+            self._changes.on_change_answered()
+        if self.state.last_error and (isinstance(event, LeaveRequested) or not before.last_error):
+            self._release_leaving_members()
+        if isinstance(event, JoinRequested) and self.etcd_error:
+            self._send_etcd_error(event.number)
         # The services of other hosts count, too, if this one keeps the etcd together with them.
-        of_members = Joined | Forget if self.store.this is None else GroupChanged | Forget
+        of_members = JoinAccepted | ForgetMember if self.store.this is None else GroupChanged | ForgetMember
         if any(isinstance(effect, of_members) for effect in effects):
             self._members_changed()
         self._set_timer()
 
-    def _follow_restore(self, before: Session, effects: Iterable[Effect]) -> None:
+    def _refresh_states_after_restore(self, before: PeersSession, effects: Iterable[Effect]) -> None:
         if self._states is None:
             return
-        if self.state.offset != before.offset:
-            self._states.follow_anew()
+        if self.state.token_offset != before.token_offset:
+            self._states.resubscribe_all()
         for name in (each.group for each in effects if isinstance(each, GroupChanged)):
-            previous, present = (each.groups.get(name, Group()) for each in (before, self.state))
-            if previous.is_being_restored and not present.is_being_restored:
+            previous, current = (each.groups.get(name, GroupState()) for each in (before, self.state))
+            if previous.is_being_restored and not current.is_being_restored:
                 self._states.replace_copies(name)
 
-    def _perform(self, effect: Effect) -> None:
+    def _perform_effect(self, effect: Effect) -> None:
         match effect:
             case WatchProcess():
-                self._watch(effect.number, effect.process)
+                self._watch_process(effect.number, effect.process)
             case GroupChanged():
-                self._group_changed(effect)
-            case Joined() | Refused() | Leads() | StopLeading() | Forget() | HandOverAnswered():
-                self._tell(effect)
+                self._on_group_changed(effect)
+            case (
+                JoinAccepted()
+                | JoinRefused()
+                | LeadershipStatus()
+                | StopLeading()
+                | ForgetMember()
+                | HandOverAnswered()
+            ):
+                self._notify_member(effect)
             case ChangeStore():
                 self._changes.add(effect)
             case _:
@@ -218,10 +228,10 @@ class GroupSession:
         """Close the connection to etcd.
 
         Args:
-            is_over: whether the lease ends, too; otherwise the next daemon goes on with it.
+            is_over: whether the lease ends, too; otherwise the next daemon continues with it.
         """
         self._is_closed = True
-        for timer in (self._timer, self._trouble_timer):
+        for timer in (self._timer, self._error_report_timer):
             if timer is not None:
                 timer.cancel()
         if is_over and self.state.lease is not None:
@@ -234,28 +244,32 @@ class GroupSession:
             await self._states.close()
         await self._performer.close()
 
-    def lost(self, connection: Connection) -> None:
-        """Note the end of a member's connection."""
+    def on_connection_lost(self, connection: ControlConnection) -> None:
+        """Handle the end of a member's connection."""
         if self._states is not None:
-            self._states.lost(connection)
-        self.apply(Disconnected(number=connection.number))
+            self._states.on_connection_lost(connection)
+        self.apply(PeerDisconnected(number=connection.number))
 
     # Members' values
 
     @property
-    def states(self) -> States:
-        """The shared states. Most groups have none, so this begins with its first use."""
+    def states(self) -> SharedStates:
+        """The shared states, which are created on first use because most groups have none."""
         if self._states is None:
-            from quaestor_actors.peers.states import States  # noqa: PLC0415
+            from quaestor_actors.peers.states import SharedStates  # noqa: PLC0415
 
-            self._states = States(self.store, self._loop, session=lambda: self.state, trouble=lambda: self.trouble)
+            self._states = SharedStates(
+                self.store, self._loop, get_session=lambda: self.state, get_last_error=lambda: self.etcd_error
+            )
         return self._states
 
-    def state_changes(self, group: str) -> int:
+    def count_state_changes(self, group: str) -> int:
         """Return how often members here have changed the shared states of a group."""
-        return 0 if self._states is None else self._states.changed[group]
+        return 0 if self._states is None else self._states.changes_by_group[group]
 
-    def write(self, connection: Connection, request: object, key: str, *, value: str | None, token: int) -> None:
+    def write_value(
+        self, connection: ControlConnection, request: object, key: str, *, value: str | None, token: int
+    ) -> None:
         """Write a value of the group, or delete it, on the condition that a term lasts.
 
         Args:
@@ -265,104 +279,108 @@ class GroupSession:
             value: None: delete it.
             token: that of the term.
         """
-        answer = self._written(self.state.locals[connection.number], request, key, value, token)
-        self._loop.spawn(self._answering(connection, request, answer))
+        answer = self._write_fenced_value(self.state.local_members[connection.number], request, key, value, token)
+        self._loop.spawn(self._send_answer(connection, request, answer))
 
-    def read(self, connection: Connection, request: object, key: str) -> None:
+    def read_value(self, connection: ControlConnection, request: object, key: str) -> None:
         """Read a value of the group."""
-        answer = self._value(self.state.locals[connection.number], request, key)
-        self._loop.spawn(self._answering(connection, request, answer))
+        answer = self._fetch_value(self.state.local_members[connection.number], request, key)
+        self._loop.spawn(self._send_answer(connection, request, answer))
 
-    def write_state(self, connection: Connection, request: object, fields: dict[str, Any]) -> None:
+    def write_state(self, connection: ControlConnection, request: object, fields: dict[str, Any]) -> None:
         """Change a key of a shared state."""
-        answer = self.states.write(connection, self.state.locals[connection.number], fields)
-        self._loop.spawn(self._answering(connection, request, _outcome(answer, request)))
+        answer = self.states.write(connection, self.state.local_members[connection.number], fields)
+        self._loop.spawn(self._send_answer(connection, request, _build_outcome_message(answer, request)))
 
-    def read_state(self, connection: Connection, request: object, fields: dict[str, Any]) -> None:
+    def read_state(self, connection: ControlConnection, request: object, fields: dict[str, Any]) -> None:
         """Read a key of a shared state."""
-        answer = self.states.read(self.state.locals[connection.number].group, fields["state"], fields["key"])
-        self._loop.spawn(self._answering(connection, request, _outcome(answer, request, name="value")))
+        answer = self.states.read(self.state.local_members[connection.number].group, fields["state"], fields["key"])
+        self._loop.spawn(self._send_answer(connection, request, _build_outcome_message(answer, request, name="value")))
 
-    async def _answering(
-        self, connection: Connection, request: object, answer: Coroutine[Any, Any, dict[str, Any]]
+    async def _send_answer(
+        self, connection: ControlConnection, request: object, answer: Coroutine[Any, Any, dict[str, Any]]
     ) -> None:
         try:
             connection.send(await answer)
         except StoreError as error:
             kind = "input" if isinstance(error, StoreDeniedError) else "etcd"
-            # The trouble names the hosts that are missing.
-            reason = self.trouble if kind == "etcd" and self.trouble else str(error)
+            # The lasting error names the hosts that are missing.
+            reason = self.etcd_error if kind == "etcd" and self.etcd_error else str(error)
             connection.send({"failed": {"id": request, "kind": kind, "reason": reason}})
 
-    async def _written(self, local: Local, request: object, key: str, value: str | None, token: int) -> dict[str, Any]:
-        path = keys.value_key(local.group, key)
+    async def _write_fenced_value(
+        self, local: LocalMember, request: object, key: str, value: str | None, token: int
+    ) -> dict[str, Any]:
+        path = keys.build_value_key(local.group, key)
         operation: Operation = Delete(key=path) if value is None else Put(key=path, value=value)
         # The key with which a member leads is never changed, so its last revision is the token of the term.
-        candidate = keys.candidate_key(local.group, self._lease, local.peer.identifier)
-        revision = to_revision(token, self.state.offset)
+        candidate = keys.build_candidate_key(local.group, self._lease, local.peer.identifier)
+        revision = to_revision(token, self.state.token_offset)
         outcome = await self._etcd.transact([operation], conditions=[HasRevision(key=candidate, mod_revision=revision)])
         if outcome.succeeded:
-            return {"written": {"id": request, "revision": outcome.revision + self.state.offset}}
+            return {"written": {"id": request, "revision": outcome.revision + self.state.token_offset}}
         return {"failed": {"id": request, "kind": "not_leader", "reason": f"the term {token} is over"}}
 
-    async def _value(self, local: Local, request: object, key: str) -> dict[str, Any]:
-        path = keys.value_key(local.group, key)
+    async def _fetch_value(self, local: LocalMember, request: object, key: str) -> dict[str, Any]:
+        path = keys.build_value_key(local.group, key)
         listing = await self._etcd.get(path)
         found = next((entry.value for entry in listing.entries), None)
-        return {"value": {"id": request, "value": found, "revision": listing.revision + self.state.offset}}
+        return {"value": {"id": request, "value": found, "revision": listing.revision + self.state.token_offset}}
 
     # Processes and time
 
-    def _watch(self, number: int, process: ProcessId) -> None:
+    def _watch_process(self, number: int, process: ProcessId) -> None:
         loop = asyncio.get_running_loop()
-        watched = watch(process)
+        watched = open_pidfd(process)
         if watched is None:
-            loop.call_soon(self.apply, ProcessEnded(number=number))
+            loop.call_soon(self.apply, PeerProcessEnded(number=number))
             return
-        self._watched[number] = watched
-        loop.add_reader(watched.pidfd, self._process_ended, number)
+        self._watched_processes[number] = watched
+        loop.add_reader(watched.pidfd, self._on_process_ended, number)
 
-    def _process_ended(self, number: int) -> None:
+    def _on_process_ended(self, number: int) -> None:
         self._forget_process(number)
-        self.apply(ProcessEnded(number=number))
+        self.apply(PeerProcessEnded(number=number))
 
     def _forget_process(self, number: int) -> None:
-        if (watched := self._watched.pop(number, None)) is not None:
+        if (watched := self._watched_processes.pop(number, None)) is not None:
             asyncio.get_running_loop().remove_reader(watched.pidfd)
-            forget(watched)
+            close_pidfd(watched)
 
     def _set_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        at = session.next_deadline(self.state, self.rules)
+        at = session.compute_next_deadline(self.state, self.rules)
         # The loop's clock stands still while the machine sleeps. Then the next event brings the time.
         if at < inf:
-            delay_s = max(0.0, at - boot_clock())
+            delay_s = max(0.0, at - read_boot_clock())
             self._timer = asyncio.get_running_loop().call_later(delay_s, self.apply, ClockAdvanced())
 
     # Messages to members
 
-    def _tell(self, effect: Joined | Refused | Leads | StopLeading | Forget | HandOverAnswered) -> None:
+    def _notify_member(
+        self, effect: JoinAccepted | JoinRefused | LeadershipStatus | StopLeading | ForgetMember | HandOverAnswered
+    ) -> None:
         connection = self._connections.get(effect.number)
-        if isinstance(effect, Forget):
+        if isinstance(effect, ForgetMember):
             self._forget_process(effect.number)
-            self._informed.discard(effect.number)
+            self._informed_connections.discard(effect.number)
         if connection is None:
             return
         match effect:
-            case Joined():
-                connection.send({"joined": self._joined(effect.number)})
-                self._informed.add(effect.number)
-            case Refused():
+            case JoinAccepted():
+                connection.send({"joined": self._build_joined_message(effect.number)})
+                self._informed_connections.add(effect.number)
+            case JoinRefused():
                 self._forget_process(effect.number)
                 connection.refuse(effect.kind, effect.reason)
-            case Leads():
-                token = effect.token + self.state.offset if effect.token else None
+            case LeadershipStatus():
+                token = effect.token + self.state.token_offset if effect.token else None
                 self._send_term(connection, {"leads": {"token": token, "until": effect.until}}, has_term=bool(token))
             case StopLeading():
-                stop = {"token": effect.token + self.state.offset, "why": effect.why}
+                stop = {"token": effect.token + self.state.token_offset, "why": effect.why}
                 self._send_term(connection, {"stop": stop}, has_term=False)
-            case Forget():
+            case ForgetMember():
                 connection.send({"left": {}})
                 connection.close()
             case HandOverAnswered():
@@ -370,157 +388,166 @@ class GroupSession:
                 failure = {"id": request, "kind": effect.kind, "reason": effect.reason}
                 connection.send({"failed": failure} if effect.kind else {"handed": {"id": request, "to": effect.to}})
 
-    def _send_term(self, connection: Connection, message: Message, *, has_term: bool) -> None:
+    def _send_term(self, connection: ControlConnection, message: Message, *, has_term: bool) -> None:
         """Send messages about terms in order. A leader with an outdated copy would overwrite restored values."""
-        if connection.number in self._delayed:
-            self._delayed[connection.number].append(message)
+        if connection.number in self._delayed_term_messages:
+            self._delayed_term_messages[connection.number].append(message)
         elif has_term and self._has_outdated_copy(connection):
-            self._delayed[connection.number] = [message]
+            self._delayed_term_messages[connection.number] = [message]
             self._loop.spawn(self._send_delayed(connection))
         else:
             connection.send(message)
 
-    async def _send_delayed(self, connection: Connection) -> None:
+    async def _send_delayed(self, connection: ControlConnection) -> None:
         while self._has_outdated_copy(connection):  # noqa: ASYNC110 - a reader ends in many ways
-            await asyncio.sleep(COPIES_S)
-        for message in self._delayed.pop(connection.number):
+            await asyncio.sleep(COPY_POLL_INTERVAL_S)
+        for message in self._delayed_term_messages.pop(connection.number):
             connection.send(message)
 
-    def _has_outdated_copy(self, connection: Connection) -> bool:
+    def _has_outdated_copy(self, connection: ControlConnection) -> bool:
         return self._states is not None and self._states.has_outdated_copy(connection.number)
 
-    def _joined(self, number: int) -> dict[str, Any]:
-        local = self.state.locals[number]
-        group = self.state.groups.get(local.group, Group())
+    def _build_joined_message(self, number: int) -> dict[str, Any]:
+        local = self.state.local_members[number]
+        group = self.state.groups.get(local.group, GroupState())
         return {
             "group": local.group,
             "identifier": local.peer.identifier,
             "peers": [to_document(each.peer) for each in group.members.values()],
-            "leader": leader_document(group, self.state.offset),
+            "leader": build_leader_document(group, self.state.token_offset),
             "etcd": self.store.name,
-            "knows": ABILITIES,
+            "knows": DAEMON_CAPABILITIES,
         }
 
-    def _group_changed(self, effect: GroupChanged) -> None:
-        group = self.state.groups.get(effect.group, Group())
-        news = self._news.setdefault(effect.group, {"changed": {}, "gone": {}, "timer": None})
-        news["why"] = effect.change.why or group.why
-        for peer in effect.change.changed:
-            news["gone"].pop(peer.identifier, None)
-            news["changed"][peer.identifier] = to_document(peer)
-        for peer, why in effect.change.gone:
-            news["changed"].pop(peer.identifier, None)
-            news["gone"][peer.identifier] = why
+    def _on_group_changed(self, effect: GroupChanged) -> None:
+        group = self.state.groups.get(effect.group, GroupState())
+        update = self._pending_updates.setdefault(effect.group, {"changed": {}, "gone": {}, "timer": None})
+        update["why"] = effect.change.leader_change_reason or group.leader_change_reason
+        for peer in effect.change.changed_peers:
+            update["gone"].pop(peer.identifier, None)
+            update["changed"][peer.identifier] = to_document(peer)
+        for peer, why in effect.change.departed_peers:
+            update["changed"].pop(peer.identifier, None)
+            update["gone"][peer.identifier] = why
         if effect.change.has_new_leader:
-            self._send_news(effect.group)
-        elif news["timer"] is None:
-            pause_s = max(NEWS_S, NEWS_FOR_EACH_S * len(group.members))
-            news["timer"] = asyncio.get_running_loop().call_later(pause_s, self._send_news, effect.group)
+            self._send_group_update(effect.group)
+        elif update["timer"] is None:
+            delay_s = max(MIN_UPDATE_DELAY_S, UPDATE_DELAY_PER_MEMBER_S * len(group.members))
+            update["timer"] = asyncio.get_running_loop().call_later(delay_s, self._send_group_update, effect.group)
         self._record_changes(effect, group)
 
-    def _send_news(self, name: str) -> None:
-        news, group = self._news.pop(name, None), self.state.groups.get(name, Group())
-        if news is None:
+    def _send_group_update(self, name: str) -> None:
+        update, group = self._pending_updates.pop(name, None), self.state.groups.get(name, GroupState())
+        if update is None:
             return
-        if news["timer"] is not None:
-            news["timer"].cancel()
-        gone = [{"identifier": identifier, "why": why} for identifier, why in news["gone"].items()]
-        line = line_of(
+        if update["timer"] is not None:
+            update["timer"].cancel()
+        gone = [{"identifier": identifier, "why": why} for identifier, why in update["gone"].items()]
+        line = encode_line(
             {
                 "group": {
-                    "changed": list(news["changed"].values()),
+                    "changed": list(update["changed"].values()),
                     "gone": gone,
-                    "leader": leader_document(group, self.state.offset),
-                    "why": news["why"],
+                    "leader": build_leader_document(group, self.state.token_offset),
+                    "why": update["why"],
                 }
             }
         )
-        for number, local in self.state.locals.items():
+        for number, local in self.state.local_members.items():
             connection = self._connections.get(number)
-            if connection is not None and local.group == name and number in self._informed:
+            if connection is not None and local.group == name and number in self._informed_connections:
                 connection.send_line(line)
 
-    # Trouble with etcd
+    # Errors of etcd
 
-    def _let_go(self) -> None:
+    def _release_leaving_members(self) -> None:
         """Let members leave that have stopped to lead. Their keys are deleted as soon as etcd answers again."""
-        for number, local in self.state.locals.items():
-            if local.over and (connection := self._connections.get(number)) is not None:
+        for number, local in self.state.local_members.items():
+            if local.end_reason and (connection := self._connections.get(number)) is not None:
                 connection.send({"left": {}})
                 connection.close()
 
-    def _look_at_trouble(self) -> None:
-        """Report trouble that lasts, and its end. A single failure is repeated within milliseconds."""
-        if not self.state.trouble and self.trouble:
-            self._report_trouble("")
-        if self.state.trouble and self._trouble_timer is None:
-            self._trouble_timer = asyncio.get_running_loop().call_later(TROUBLE_S, self._trouble_lasts)
+    def _check_etcd_error(self) -> None:
+        """Report a lasting error of etcd, and its end. A single failure is retried within milliseconds."""
+        if not self.state.last_error and self.etcd_error:
+            self._report_etcd_error("")
+        if self.state.last_error and self._error_report_timer is None:
+            self._error_report_timer = asyncio.get_running_loop().call_later(
+                ERROR_REPORT_DELAY_S, self._on_error_report_timer
+            )
 
-    def _trouble_lasts(self) -> None:
-        self._trouble_timer = None
+    def _on_error_report_timer(self) -> None:
+        self._error_report_timer = None
         # The reason may be another one with each endpoint.
-        if self.state.trouble and (reason := self._fault() or self.state.trouble) != self.trouble:
-            self._report_trouble(reason)
-        self._look_at_trouble()
+        if (
+            self.state.last_error
+            and (reason := self._explain_etcd_outage() or self.state.last_error) != self.etcd_error
+        ):
+            self._report_etcd_error(reason)
+        self._check_etcd_error()
 
-    def _report_trouble(self, reason: str) -> None:
-        self.trouble = reason
+    def _report_etcd_error(self, reason: str) -> None:
+        self.etcd_error = reason
         if reason:
             self._log.warning("%s: %s", self.store.name, reason)
         else:
             self._log.info("%s answers again", self.store.name)
-        for number in self.state.locals:
-            self._send_trouble(number)
+        for number in self.state.local_members:
+            self._send_etcd_error(number)
 
-    def _send_trouble(self, number: int) -> None:
+    def _send_etcd_error(self, number: int) -> None:
         if (connection := self._connections.get(number)) is not None:
-            connection.send({"trouble": {"reason": self.trouble or None}})
+            connection.send({"trouble": {"reason": self.etcd_error or None}})
 
     # Events for people
 
-    def _record_changes(self, effect: GroupChanged, group: Group) -> None:
-        """Write down each new leader, and the members that joined or left on this host."""
+    def _record_changes(self, effect: GroupChanged, group: GroupState) -> None:
+        """Record each new leader, and the members that joined or left on this host."""
         change, name = effect.change, effect.group
         before = self.terms.get(name)
         leader = NO_LEADER if group.leader is None else group.leader.value
-        if change.has_new_leader and effect.is_first_look:
-            begun = self._records.begin_of_term(name, leader)
-            self.terms[name] = LedGroup(leader, *((None, "") if begun is None else (begun.at, begun.reason)))
+        if change.has_new_leader and effect.is_initial_snapshot:
+            begun = self._records.find_term_start(name, leader)
+            self.terms[name] = LeaderTerm(leader, *((None, "") if begun is None else (begun.at, begun.reason)))
         elif change.has_new_leader:
-            self.terms[name] = LedGroup(leader, time.time(), change.why)
+            self.terms[name] = LeaderTerm(leader, time.time(), change.leader_change_reason)
         if name not in self.state.groups:
             self.terms.pop(name, None)
-        if effect.is_first_look or all(local.group != name for local in self.state.locals.values()):
+        if effect.is_initial_snapshot or all(local.group != name for local in self.state.local_members.values()):
             return
         events = [
-            _event(f"{name}/{peer.identifier}", None, "joined", f"pid {peer.process.pid}", pid=peer.process.pid)
-            for peer in change.changed
-            if peer.boot == self.rules.boot and peer.identifier in change.joined
+            _build_event(f"{name}/{peer.identifier}", None, "joined", f"pid {peer.process.pid}", pid=peer.process.pid)
+            for peer in change.changed_peers
+            if peer.boot == self.rules.boot and peer.identifier in change.joined_identifiers
         ]
         events += [
-            _event(f"{name}/{peer.identifier}", "joined", "gone", why, pid=peer.process.pid)
-            for peer, why in change.gone
+            _build_event(f"{name}/{peer.identifier}", "joined", "gone", why, pid=peer.process.pid)
+            for peer, why in change.departed_peers
             if peer.boot == self.rules.boot
         ]
         if change.has_new_leader:
-            events.append(_event(name, None if before is None else before.leader, leader, change.why))
+            events.append(
+                _build_event(name, None if before is None else before.leader, leader, change.leader_change_reason)
+            )
         self._records.append(events)
 
 
-def leader_document(group: Group, offset: int) -> dict[str, Any] | None:
-    """Return what others see of a group's leader."""
+def build_leader_document(group: GroupState, offset: int) -> dict[str, Any] | None:
+    """Return the identifier and token of a group's leader; None without one, or during a restore."""
     if group.leader is None or group.is_being_restored:
         return None
     return {"identifier": group.leader.value, "token": group.token + offset}
 
 
-async def _outcome(answer: Coroutine[Any, Any, Message], request: object, *, name: str = "written") -> dict[str, Any]:
+async def _build_outcome_message(
+    answer: Coroutine[Any, Any, Message], request: object, *, name: str = "written"
+) -> dict[str, Any]:
     """Return the message with the outcome of a request."""
     found = await answer
     return {"failed" if "kind" in found else name: {**found, "id": request}}
 
 
-def _event(subject: str, before: str | None, after: str, reason: str, *, pid: int | None = None) -> RecordedEvent:
+def _build_event(subject: str, before: str | None, after: str, reason: str, *, pid: int | None = None) -> RecordedEvent:
     return RecordedEvent(
         at=time.time(), kind=EventKind.PEERS, subject=subject, before=before, after=after, reason=reason, pid=pid
     )

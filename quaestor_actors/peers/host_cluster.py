@@ -10,147 +10,167 @@ import time
 from collections.abc import Iterable
 from math import inf
 
-from quaestor_actors.adapters.etcd.members import EtcdMembers
+from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.adapters.keeper.admission import Admitter, explain_refusal
-from quaestor_actors.adapters.keeper.care import defragment
-from quaestor_actors.adapters.keeper.member_care import MemberCare
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.core.etcd.founding import Host, HostReport, has_data, to_document
-from quaestor_actors.core.etcd.membership import CannotJoinError, better_leader
+from quaestor_actors.adapters.keeper.maintenance import defragment
+from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, has_data, to_document
+from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_leader
 from quaestor_actors.core.location import join_address, split_address
-from quaestor_actors.core.peers.hosts import etcd_host, etcd_port, unreached
-from quaestor_actors.core.peers.joining import Address, Hosts
+from quaestor_actors.core.peers.hosts import build_etcd_host, derive_etcd_port, describe_unreachable_etcds
+from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses
 from quaestor_actors.core.store import StoreError
-from quaestor_actors.peers.background import in_background
-from quaestor_actors.peers.etcd_process import EtcdPlan, running_etcd
+from quaestor_actors.peers.background import run_in_daemon_thread
+from quaestor_actors.peers.etcd_process import EtcdPlan, find_running_etcd
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.host_etcd import HostPlan
-from quaestor_actors.peers.linked_hosts import LinkedHosts, describe_etcd, locate_files
+from quaestor_actors.peers.host_etcd import HostEtcdPlan
+from quaestor_actors.peers.linked_hosts import LinkedHosts, build_local_etcd, locate_etcd_files
 from quaestor_actors.peers.links import Link
-from quaestor_actors.peers.own_etcd import RULES, OwnEtcd
-from quaestor_actors.peers.stores import spec_of_hosts
+from quaestor_actors.peers.own_etcd import UPKEEP_RULES, OwnEtcd
+from quaestor_actors.peers.stores import build_shared_etcd_spec
 
-ANSWER_S = 0.5
-CONNECT_S = 1.0
-STARTS = "etcd starts on this host"
-START_S = 8.0
-"""An etcd that does not answer after this time has another reason."""
+RESPONSE_TIMEOUT_S = 0.5
+CONNECT_TIMEOUT_S = 1.0
+STARTING_REASON = "etcd starts on this host"
+START_GRACE_S = 8.0
+"""The seconds that etcd may take to start. After them, a missing answer has another reason."""
 
 
-class HostCluster:
-    """The etcd of this host, and what other hosts want from it."""
+class MultiHostEtcd:
+    """Runs this host's member of an etcd on several hosts, and answers the other hosts' requests."""
 
-    def __init__(self, this: Address) -> None:
-        """Start nothing yet.
+    def __init__(self, own_address: Address) -> None:
+        """Prepare this host's etcd, without starting it yet.
 
         Args:
-            this: the address of this host among the others.
+            own_address: the address of this host among the others.
         """
-        self.this = this
+        self.own_address = own_address
         self.hosts: frozenset[str] = frozenset()
         """The addresses of all hosts, as the service that has joined last names them."""
         self._started_at = time.monotonic()
-        """When etcd has begun to start, at the latest; `-inf`: it has served since."""
-        self._unreached = ""
-        """Why the etcds do not reach each other; empty: they do, or this is unknown."""
-        self._trouble = ""
-        """Why etcd has no majority, by the reports of the others."""
-        self._name = f"etcd-{this[1]}"
-        self._host = etcd_host(join_address(*this))
-        self._files = locate_files(self._name)
+        """The latest time at which etcd may have begun to start; `-inf`: it has served since."""
+        self._connectivity_error = ""
+        """The reason why the etcds do not reach each other; empty: they do, or this is unknown."""
+        self._majority_error = ""
+        """The reason why etcd has no majority, according to the reports of the other hosts."""
+        self._name = f"etcd-{own_address[1]}"
+        self._host = build_etcd_host(join_address(*own_address))
+        self._files = locate_etcd_files(self._name)
         etcd = EtcdPlan(self._name, "quaestor_actors.peers.host_etcd", str(self._files.etcd), is_adopted=True)
-        self.etcd = OwnEtcd(running_etcd(self._name), etcd, spec_of_hosts(this))
-        self.etcd.begin()
+        self.etcd = OwnEtcd(find_running_etcd(self._name), etcd, build_shared_etcd_spec(own_address))
+        self.etcd.watch_adopted_process()
         self._log = logging.getLogger("etcd")
-        self._store = EtcdMembers(spec_of_hosts(this), environ={}, log=self._log, response_timeout_s=ANSWER_S)
-        self._admitting = asyncio.Lock()
+        self._store = EtcdAdminClient(
+            build_shared_etcd_spec(own_address), environ={}, log=self._log, response_timeout_s=RESPONSE_TIMEOUT_S
+        )
+        self._admission_lock = asyncio.Lock()
 
     @property
-    def fault(self) -> str:
-        """Why etcd does not answer; empty: the reason is unknown."""
+    def outage_reason(self) -> str:
+        """The reason why etcd does not answer; empty: the reason is unknown."""
         now = time.monotonic()
-        if found := self._files.waits or self.etcd.fault:
+        if found := self._files.wait_reason or self.etcd.recent_error:
             self._started_at = now
             return found
-        return STARTS if now < self._started_at + START_S else self._unreached or self._trouble
+        return (
+            STARTING_REASON
+            if now < self._started_at + START_GRACE_S
+            else self._connectivity_error or self._majority_error
+        )
 
-    def start(self, hosts: Hosts, link: Link) -> str:
+    def start(self, hosts: EtcdHostAddresses, link: Link) -> str:
         """Start etcd, unless it runs; return the reason, with the remedy, if this machine has none."""
         self.hosts = hosts.names
-        kept, others = describe_etcd(self._name, self._host.address, self.hosts), LinkedHosts(link, self._host)
-        if (members := self.etcd.care.members) is None:
-            self.etcd.care.members = MemberCare(
-                kept, self.etcd.store, others, restart=lambda _reason: self.etcd.restart(), report=self._note_trouble
+        kept, others = build_local_etcd(self._name, self._host.address, self.hosts), LinkedHosts(link, self._host)
+        if (members := self.etcd.maintenance.members) is None:
+            self.etcd.maintenance.members = MembershipMaintainer(
+                kept,
+                self.etcd.store,
+                others,
+                restart=lambda _reason: self.etcd.restart(),
+                report=self._record_majority_error,
             )
         else:
-            members.take_hosts(kept, others)
-        plan = HostPlan(self._name, *self.this, hosts=tuple(sorted(self.hosts)), cookie_file=link.plan.cookie_file)
+            members.update_hosts(kept, others)
+        plan = HostEtcdPlan(
+            self._name, *self.own_address, hosts=tuple(sorted(self.hosts)), cookie_file=link.settings.cookie_file
+        )
         self.etcd.plan = self.etcd.plan._replace(arguments=(json.dumps(plan._asdict()),))
         return self.etcd.start()
 
-    def _note_trouble(self, reason: str) -> None:
-        self._trouble = reason
+    def _record_majority_error(self, reason: str) -> None:
+        self._majority_error = reason
 
-    async def hello(self, _question: Message) -> Message:
-        """Say what this host has."""
+    async def handle_hello(self, _question: Message) -> Message:
+        """Return this host's report: its data on disk, its hosts, and the members of its etcd."""
         try:
-            members = frozenset(each.member_id for each in await self._store.members())
+            members = frozenset(each.member_id for each in await self._store.list_members())
         except StoreError:
             members = None
-        invited = frozenset(self._files.invited.values())
-        return to_document(HostReport(disk=self._files.state(), hosts=self.hosts, members=members, invited=invited))
+        invited = frozenset(self._files.invitations.values())
+        return to_document(
+            HostReport(disk=self._files.read_state(), hosts=self.hosts, members=members, invited_tickets=invited)
+        )
 
-    async def admit(self, question: Message) -> Message:
-        """Take in a host that has no data."""
-        if (members := self.etcd.care.members) is None:
+    async def handle_admit(self, question: Message) -> Message:
+        """Admit a host that has no data as a member of etcd."""
+        if (members := self.etcd.maintenance.members) is None:
             return {"reason": f"{self._host.address} has not started its etcd yet"}
-        admitter = Admitter(self._host, self._store, members.kept, members.others)
-        urls = [each.url for each in members.kept.hosts]
-        async with self._admitting:
+        admitter = Admitter(self._host, self._store, members.local_etcd, members.other_hosts)
+        urls = [each.url for each in members.local_etcd.hosts]
+        async with self._admission_lock:
             try:
-                found = await admitter.admit(Host(question["name"], question["url"]), question["ticket"], urls)
+                found = await admitter.admit(EtcdHost(question["name"], question["url"]), question["ticket"], urls)
             except (CannotJoinError, StoreError) as error:
                 return {"reason": explain_refusal(self._host, error)}
-        return {"cluster": found.cluster, "member": found.member_id}
+        return {"cluster": found.initial_cluster, "member": found.member_id}
 
-    async def defragment(self, question: Message) -> Message:
+    async def handle_defragment(self, question: Message) -> Message:
         """Defragment etcd's file if it needs that. The leader asks one host after the other."""
         try:
-            return {"has_room": await defragment(self.etcd.store, RULES, is_quiet=question["is_quiet"])}
+            return {"has_room": await defragment(self.etcd.store, UPKEEP_RULES, is_quiet=question["is_quiet"])}
         except StoreError as error:
             self._log.info("cannot defragment etcd: %s", error)
             return {}
 
-    async def look_after(self, sessions: Iterable[GroupSession]) -> None:
-        """Do what is due each second.
+    async def run_periodic_tasks(self, sessions: Iterable[GroupSession]) -> None:
+        """Run the maintenance that is due. The daemon calls this every second.
 
         Args:
             sessions: those in which etcd answers.
         """
-        self.etcd.keep_log_small()
+        self.etcd.maintain_log_and_data()
         if sessions:
-            self._started_at, self._unreached = -inf, ""
+            self._started_at, self._connectivity_error = -inf, ""
             await self._spread_leaders(sessions)
-        elif (members := self.etcd.care.members) is not None and time.monotonic() > self._started_at + START_S:
+        elif (
+            members := self.etcd.maintenance.members
+        ) is not None and time.monotonic() > self._started_at + START_GRACE_S:
             running = [each for each, report in members.reports.items() if has_data(report)]
-            reached = await asyncio.gather(*(in_background(_reaches_etcd, split_address(each)) for each in running))
-            self._unreached = unreached(each for each, is_ok in zip(running, reached, strict=True) if not is_ok)
+            reached = await asyncio.gather(
+                *(run_in_daemon_thread(_reaches_etcd, split_address(each)) for each in running)
+            )
+            self._connectivity_error = describe_unreachable_etcds(
+                each for each, is_ok in zip(running, reached, strict=True) if not is_ok
+            )
 
     async def _spread_leaders(self, sessions: Iterable[GroupSession]) -> None:
-        """If the leader of a group is here, have etcd led from another host."""
+        """If the leader of a group is on this host, move etcd's leadership to another host."""
         groups = [group for session in sessions for group in session.state.groups.values()]
         leaders = [
-            (etcd_host(member.peer.link).url, group.leader is not None and group.leader.value == name)
+            (build_etcd_host(member.peer.link_address).url, group.leader is not None and group.leader.value == name)
             for group in groups
             for name, member in group.members.items()
-            if member.peer.link
+            if member.peer.link_address
         ]
         if (self._host.url, True) not in leaders:
             return
         try:
-            if not (await self._store.status()).is_leader:
+            if not (await self._store.read_status()).is_leader:
                 return
-            if better := better_leader(await self._store.members(), self._host.url, leaders):
+            if better := find_better_leader(await self._store.list_members(), self._host.url, leaders):
                 await self._store.move_leader(better)
         except StoreError as error:
             self._log.info("the leader of etcd stays where it is: %s", error)
@@ -164,7 +184,7 @@ class HostCluster:
 def _reaches_etcd(address: Address) -> bool:
     host, port = address
     try:
-        socket.create_connection((host, etcd_port(port)), timeout=CONNECT_S).close()
+        socket.create_connection((host, derive_etcd_port(port)), timeout=CONNECT_TIMEOUT_S).close()
     except OSError:
         return False
     return True

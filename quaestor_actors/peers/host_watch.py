@@ -1,4 +1,4 @@
-"""Asks the other hosts that keep an etcd together with this one whether they are there, for people."""
+"""Polls the other hosts that keep an etcd together with this one, to show people which are reachable."""
 
 from __future__ import annotations
 
@@ -6,25 +6,25 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
-from quaestor_actors.adapters.etcd.store_thread import Spawner
-from quaestor_actors.core.etcd.majority import lack_of_majority
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.core.etcd.majority import describe_missing_majority
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.peers.host_watch import HostState, WatchedHost, looked
+from quaestor_actors.core.peers.host_watch import EtcdHostState, WatchedHost, record_host_check
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.links import Link
-from quaestor_actors.peers.records import Records
+from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenStore
 from quaestor_actors.peers.streams import UnreachableError
 
-PERIOD_S = 3.0
-ANSWER_S = 1.5
+POLL_INTERVAL_S = 3.0
+RESPONSE_TIMEOUT_S = 1.5
 
 
-class HostWatch:
-    """Knows the state of each other host."""
+class EtcdHostMonitor:
+    """Tracks the state of each other host of an etcd."""
 
-    def __init__(self, sessions: Iterable[GroupSession], records: Records, loop: Spawner) -> None:
-        """Ask nobody yet.
+    def __init__(self, sessions: Iterable[GroupSession], records: GroupEventLog, loop: TaskSpawner) -> None:
+        """Store the dependencies, without polling yet.
 
         Args:
             sessions: those of the daemon.
@@ -35,56 +35,56 @@ class HostWatch:
         self._records = records
         self._loop = loop
         self._hosts: dict[str, WatchedHost] = {}
-        self._look_at = 0.0
+        self._next_poll_at = 0.0
 
-    def look(self) -> None:
+    def poll_hosts(self) -> None:
         """Ask all hosts, if it is time. The daemon calls this every second."""
-        if (now := time.monotonic()) < self._look_at:
+        if (now := time.monotonic()) < self._next_poll_at:
             return
-        self._look_at = now + PERIOD_S
+        self._next_poll_at = now + POLL_INTERVAL_S
         links = {
             address: session.link
             for session in self._sessions
             if session.link is not None
-            for address in session.store.others
+            for address in session.store.other_host_addresses
         }
         self._hosts = {address: self._hosts.get(address, WatchedHost()) for address in links}
         for address, link in links.items():
-            self._loop.spawn(self._ask(address, link))
+            self._loop.spawn(self._poll_host(address, link))
 
-    async def _ask(self, address: str, link: Link) -> None:
+    async def _poll_host(self, address: str, link: Link) -> None:
         try:
-            answer = await link.ask(address, "Hello", {}, timeout_s=ANSWER_S)
-            state = HostState.WAITS if answer["members"] is None else HostState.SERVES
+            answer = await link.ask(address, "Hello", {}, timeout_s=RESPONSE_TIMEOUT_S)
+            state = EtcdHostState.WAITS if answer["members"] is None else EtcdHostState.SERVES
         except UnreachableError:
-            state = HostState.LOST
+            state = EtcdHostState.LOST
         if (before := self._hosts.get(address)) is None:
             return
-        after = self._hosts[address] = looked(before, state, time.time())
-        if before.state is not None and (before.state is HostState.LOST) != (after.state is HostState.LOST):
-            self._records.append([_event(address, is_lost=after.state is HostState.LOST)])
+        after = self._hosts[address] = record_host_check(before, state, time.time())
+        if before.state is not None and (before.state is EtcdHostState.LOST) != (after.state is EtcdHostState.LOST):
+            self._records.append([_build_host_event(address, is_lost=after.state is EtcdHostState.LOST)])
 
-    def document(self, store: ChosenStore, *, is_serving: bool) -> list[dict[str, Any]]:
+    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[dict[str, Any]]:
         """Return the hosts that keep an etcd together as plain data, this one first; none: it is another etcd."""
         if store.hosts is None:
             return []
-        own = HostState.SERVES if is_serving else HostState.WAITS
-        others = [(each, self._state_of(each)) for each in sorted(store.others)]
+        own = EtcdHostState.SERVES if is_serving else EtcdHostState.WAITS
+        others = [(each, self._get_host_state(each)) for each in sorted(store.other_host_addresses)]
         return [
             {"address": store.address, "is_here": True, "state": own, "since": None},
             *({"address": each, "is_here": False, "state": one.state, "since": one.since} for each, one in others),
         ]
 
-    def fault(self, store: ChosenStore) -> str:
+    def explain_missing_majority(self, store: ChosenStore) -> str:
         """Return why the hosts that keep an etcd have no majority; empty: they may have one, or it is another etcd."""
-        lost = [each for each in store.others if self._state_of(each).state is HostState.LOST]
-        return lack_of_majority(len(store.others) + 1, lost)
+        lost = [each for each in store.other_host_addresses if self._get_host_state(each).state is EtcdHostState.LOST]
+        return describe_missing_majority(len(store.other_host_addresses) + 1, lost)
 
-    def _state_of(self, address: str) -> WatchedHost:
+    def _get_host_state(self, address: str) -> WatchedHost:
         return self._hosts.get(address, WatchedHost())
 
 
-def _event(address: str, *, is_lost: bool) -> Event:
+def _build_host_event(address: str, *, is_lost: bool) -> Event:
     before, after = ("answers", "lost") if is_lost else ("lost", "answers")
     reason = "it has not answered twice in succession" if is_lost else "it answers again"
     return Event(

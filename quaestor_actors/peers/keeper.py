@@ -1,6 +1,7 @@
 """The parent of the daemon. It has imported everything, so it starts the next daemon within milliseconds after a kill.
 
-It also keeps the door open meanwhile, and the daemon's etcd running. So leaders go on leading, even on a busy machine.
+It also keeps the control socket open meanwhile, and the daemon's etcd running. So leaders keep leading, even on a busy
+machine.
 """
 
 from __future__ import annotations
@@ -17,33 +18,37 @@ from pathlib import Path
 from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.core.etcd.choice import NoEtcdError
-from quaestor_actors.peers.directory import DaemonFolder, has_socket
-from quaestor_actors.peers.etcd_process import ALONE_NAME, fork_etcd
+from quaestor_actors.peers.daemon_directory import DaemonDirectory, has_socket
+from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_NAME, fork_etcd
 
-PAUSE_S = 0.02
-"""The pause before the next start. It doubles, up to `MOST_PAUSE_S`, if the daemon has not run for `SETTLED_S`."""
-MOST_PAUSE_S = 2.0
-SETTLED_S = 2.0
+FIRST_RESTART_DELAY_S = 0.02
+"""The delay before a restart. It doubles, up to the maximum, after runs shorter than `STABLE_RUN_S`."""
+MAX_RESTART_DELAY_S = 2.0
+STABLE_RUN_S = 2.0
 
 
 def start_etcd() -> int | None:
     """Start etcd, and return its pid; None: it cannot start. The daemon then tries again, and tells its members why."""
     try:
-        program = choose_etcd(Path(ALONE_NAME), search_path=os.environ.get("PATH", os.defpath))
+        program = choose_etcd(Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath))
     except (NoEtcdError, OSError):
         return None
     return fork_etcd(program.path)
 
 
-def keep_running(
-    run: Callable[[socket.socket, int | None], int], folder: DaemonFolder, door: socket.socket, etcd: int | None
+def supervise_daemon(
+    run: Callable[[socket.socket, int | None], int],
+    directory: DaemonDirectory,
+    control_socket: socket.socket,
+    etcd: int | None,
 ) -> int:
     """Run the daemon until it is not needed any more, and return the exit code.
 
     Args:
-        run: runs the daemon with its door and the pid of its etcd, and returns the exit code. 0: it is not needed.
-        folder: the working directory.
-        door: the socket, listening.
+        run: runs the daemon with its control socket and the pid of its etcd, and returns the exit code. 0: it is not
+            needed.
+        directory: the working directory.
+        control_socket: the socket, listening.
         etcd: the pid of an etcd that runs already, or None.
     """
     # The etcds that hosts keep together outlive the daemon.
@@ -51,13 +56,13 @@ def keep_running(
     log = logging.getLogger("keeper")
     # The daemon shares this memory as long as neither process changes it.
     gc.freeze()
-    pause_s = PAUSE_S
+    delay_s = FIRST_RESTART_DELAY_S
     while True:
         began_at = time.monotonic()
         daemon = os.fork()
         if daemon == 0:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            return run(door, etcd)
+            return run(control_socket, etcd)
         signal.signal(signal.SIGTERM, lambda *_, pid=daemon: os.kill(pid, signal.SIGTERM))
         while (ended := os.wait())[0] != daemon:
             if ended[0] == etcd:
@@ -66,10 +71,14 @@ def keep_running(
         if (code := os.waitstatus_to_exitcode(ended[1])) == 0:
             return 0
         log.error("the peers daemon has exited with code %d, and starts again", code)
-        pause_s = PAUSE_S if time.monotonic() > began_at + SETTLED_S else min(2 * pause_s, MOST_PAUSE_S)
-        time.sleep(pause_s)
-        if etcd is None and Path(ALONE_NAME).exists():
+        delay_s = (
+            FIRST_RESTART_DELAY_S
+            if time.monotonic() > began_at + STABLE_RUN_S
+            else min(2 * delay_s, MAX_RESTART_DELAY_S)
+        )
+        time.sleep(delay_s)
+        if etcd is None and Path(STANDALONE_ETCD_NAME).exists():
             etcd = start_etcd()
         if not has_socket():
-            door.close()
-            door = folder.listen()
+            control_socket.close()
+            control_socket = directory.listen()

@@ -1,6 +1,7 @@
-"""Remembers the etcds that this host keeps for members on other hosts alone: the next daemon has to go on with them.
+"""Records the etcds that this host keeps only for members on other hosts, for the next daemon.
 
-Members here need no such note, because they join the next daemon themselves.
+The next daemon has to keep them running. Members on this host need no such record, because they join the next daemon
+themselves.
 """
 
 from __future__ import annotations
@@ -12,45 +13,50 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.core.peers.joining import UnusableMessageError, read_join
-from quaestor_actors.peers.stores import ChosenStore, choose
+from quaestor_actors.core.peers.join_request import UnusableMessageError, parse_join_request
+from quaestor_actors.peers.stores import ChosenStore, choose_store
 
-NAME = "kept.json"
+KEPT_ETCDS_FILE_NAME = "kept.json"
 
 
-class KeptHosts:
-    """The note in the working directory."""
+class KeptEtcdsFile:
+    """The file in the working directory that lists the etcds which are kept for other hosts."""
 
     def __init__(self) -> None:
-        """Read the note of the daemon before."""
+        """Read the file that the previous daemon has left."""
         self._log = logging.getLogger("daemon")
         try:
-            self._noted: list[dict[str, Any]] = json.loads(Path(NAME).read_text(encoding="utf-8"))
+            self._saved_joins: list[dict[str, Any]] = json.loads(Path(KEPT_ETCDS_FILE_NAME).read_text(encoding="utf-8"))
         except (FileNotFoundError, ValueError):
-            self._noted = []
-        self.before = tuple(self._chosen(self._noted))
-        """The etcds that the daemon before has kept for others."""
+            self._saved_joins = []
+        self.previous_stores = tuple(self._parse_stores(self._saved_joins))
+        """The etcds that the previous daemon has kept for other hosts."""
 
-    def note(self, stores: Iterable[ChosenStore]) -> None:
-        """Write down the present ones, if they have changed."""
-        wanted = list(map(_join_of, stores))
-        if wanted == self._noted:
+    def save_stores(self, stores: Iterable[ChosenStore]) -> None:
+        """Write the current etcds to the file, if they have changed."""
+        wanted = list(map(_build_join_fields, stores))
+        if wanted == self._saved_joins:
             return
-        self._noted = wanted
+        self._saved_joins = wanted
         try:
-            write_atomically(Path(NAME), json.dumps(wanted))
+            write_atomically(Path(KEPT_ETCDS_FILE_NAME), json.dumps(wanted))
         except OSError as error:
-            self._log.error("cannot write %s: %s", NAME, error.strerror)
+            self._log.error("cannot write %s: %s", KEPT_ETCDS_FILE_NAME, error.strerror)
 
-    def _chosen(self, noted: Iterable[dict[str, Any]]) -> Iterable[ChosenStore]:
-        for each in noted:
+    def _parse_stores(self, saved_joins: Iterable[dict[str, Any]]) -> Iterable[ChosenStore]:
+        for each in saved_joins:
             try:
-                yield choose(read_join(each))
+                yield choose_store(parse_join_request(each))
             except UnusableMessageError as error:
-                self._log.error("%s cannot be used: %s", NAME, error)
+                self._log.error("%s cannot be used: %s", KEPT_ETCDS_FILE_NAME, error)
 
 
-def _join_of(store: ChosenStore) -> dict[str, Any]:
+def _build_join_fields(store: ChosenStore) -> dict[str, Any]:
     """Return the fields of a `join` that leads to an etcd."""
-    hosts = {"addresses": sorted({store.address, *store.others}), "this": store.address}
-    return {"group": NAME, "hosts": hosts, "cookie_file": store.cookie_file, "lease_s": store.spec.lease_ttl_s}
+    hosts = {"addresses": sorted({store.address, *store.other_host_addresses}), "this": store.address}
+    return {
+        "group": KEPT_ETCDS_FILE_NAME,
+        "hosts": hosts,
+        "cookie_file": store.cookie_file,
+        "lease_s": store.spec.lease_ttl_s,
+    }

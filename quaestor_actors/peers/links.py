@@ -15,26 +15,26 @@ from typing import Any, NamedTuple
 
 import grpc
 
-from quaestor_actors.adapters.connections.cookie_identity import HOST_NAME, Identity, identity_from
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
+from quaestor_actors.adapters.connections.cookie_identity import HOST_NAME, CookieIdentity, make_identity_in_subprocess
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.adapters.records.store_file import IDENTITY_NAME
-from quaestor_actors.cluster.door import Message
+from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.background import in_background
-from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError, Way, Writer
-from quaestor_actors.util.secret_file import COOKIE, describe_failure, load_secret
+from quaestor_actors.peers.background import run_in_daemon_thread
+from quaestor_actors.peers.streams import ForeignCookieError, HostStream, StreamMessageWriter, UnreachableError
+from quaestor_actors.util.secret_file import COOKIE_RULES, describe_failure, load_secret
 
 SERVICE = "quaestor.Peers"
 METHOD = "Talk"
-SPARE_S = 0.5
-"""How much longer a question takes than its answer may, so that the other host can say why there is none."""
-MAX_BYTES = 8_000_000
-"""Of one message on a stream."""
+ANSWER_GRACE_S = 0.5
+"""The extra seconds to wait after a question's timeout, so that the other host can report why it failed."""
+MAX_STREAM_MESSAGE_BYTES = 8_000_000
+"""The maximum size of one message on a stream."""
 _SHARED_OPTIONS = (
-    ("grpc.max_receive_message_length", MAX_BYTES),
-    ("grpc.max_send_message_length", MAX_BYTES),
+    ("grpc.max_receive_message_length", MAX_STREAM_MESSAGE_BYTES),
+    ("grpc.max_send_message_length", MAX_STREAM_MESSAGE_BYTES),
     # A host that was lost closes no connection.
     ("grpc.keepalive_time_ms", 2000),
     ("grpc.keepalive_timeout_ms", 1000),
@@ -60,95 +60,96 @@ CLIENT_OPTIONS = (
 )
 
 Handler = Callable[[Message], Awaitable[Message]]
-"""Answers a question. Its `until` is the time, by the clock of this host, until which the asker waits."""
+"""A function that answers a question. The field `until` is the asker's deadline, by this host's clock."""
 
 
-class LinkPlan(NamedTuple):
-    """Where a daemon listens for those of other hosts."""
+class LinkSettings(NamedTuple):
+    """The address at which a daemon listens for the daemons of other hosts, and its cookie file."""
 
     host: str
     port: int
-    """0: any free one."""
+    """The port to listen on; 0: any free port."""
     cookie_file: str
-    """Or the identity that a launcher has given to this user in place of its cookie."""
+    """The path of the cookie, or of the identity that a launcher has given to this user instead."""
 
 
 class Link:
-    """The door of this host for others, and the way to them."""
+    """The gRPC server at which other hosts reach this one, and the client streams to those hosts."""
 
-    def __init__(self, plan: LinkPlan, handlers: Mapping[str, Handler]) -> None:
-        """Open nothing yet.
+    def __init__(self, settings: LinkSettings, handlers: Mapping[str, Handler]) -> None:
+        """Create the link without opening it.
 
         Args:
-            plan: where to listen.
+            settings: where to listen.
             handlers: the functions that answer questions, by name.
         """
-        self.plan = plan
+        self.settings = settings
         self.address = ""
-        """Where other hosts reach this one; empty: the link is not open."""
+        """The address at which other hosts reach this one; empty: the link is not open."""
         self._handlers = handlers
         self._server: grpc.aio.Server | None = None
         self._credentials: grpc.ChannelCredentials | None = None
-        self._ways: dict[str, Way] = {}
-        self._opening = asyncio.Lock()
+        self._streams_by_address: dict[str, HostStream] = {}
+        self._open_lock = asyncio.Lock()
         self._cookie = b""
         self._log = logging.getLogger("daemon")
 
     async def open(self) -> str:
-        """Listen, unless that is done with the cookie that the file has now, and return the address for others.
+        """Start listening, or restart if the cookie has changed, and return the address for other hosts.
 
         Raises:
             OperationError: the cookie or the port cannot be used.
         """
-        async with self._opening:
-            cookie = await in_background(self._read_secret)
+        async with self._open_lock:
+            cookie = await run_in_daemon_thread(self._read_secret)
             if cookie != self._cookie:
-                identity = await in_background(self._make_identity, cookie)
-                # Members that have joined before have named the former address.
-                wanted = self.address or join_address(self.plan.host, self.plan.port)
+                identity = await run_in_daemon_thread(self._make_identity, cookie)
+                # Members that have joined before have named the previous address.
+                listen_address = self.address or join_address(self.settings.host, self.settings.port)
                 await self.close()
-                self.identify(identity)
-                self.address = await self._listen(identity, wanted)
+                self.set_client_identity(identity)
+                self.address = await self._listen(identity, listen_address)
                 self._cookie = cookie
             return self.address
 
     def _read_secret(self) -> bytes:
-        path = Path(self.plan.cookie_file)
+        path = Path(self.settings.cookie_file)
         if path.name != IDENTITY_NAME:
             return read_cookie(path, remedy="copy that of the other hosts")
         try:
-            return load_secret(path, COOKIE)
+            return load_secret(path, COOKIE_RULES)
         except OSError as error:
             raise OperationError(describe_failure(path, error)) from error
 
-    def _make_identity(self, secret: bytes) -> Identity:
-        if Path(self.plan.cookie_file).name == IDENTITY_NAME:
-            return Identity(**json.loads(secret))
-        return identity_from(self.plan.cookie_file, [self.plan.host])
+    def _make_identity(self, secret: bytes) -> CookieIdentity:
+        if Path(self.settings.cookie_file).name == IDENTITY_NAME:
+            return CookieIdentity(**json.loads(secret))
+        return make_identity_in_subprocess(self.settings.cookie_file, [self.settings.host])
 
-    def identify(self, identity: Identity) -> None:
-        """Take the certificate for questions to others. That is enough for a process that answers none."""
+    def set_client_identity(self, identity: CookieIdentity) -> None:
+        """Set the client certificate for questions to other hosts. A process that only asks needs no more."""
         self._credentials = grpc.ssl_channel_credentials(
             identity.authority.encode(), identity.key.encode(), identity.certificate.encode()
         )
 
-    async def _listen(self, identity: Identity, wanted: str) -> str:
+    async def _listen(self, identity: CookieIdentity, listen_address: str) -> str:
         server = grpc.aio.server(options=_SERVER_OPTIONS)
-        methods: Any = {METHOD: grpc.stream_stream_rpc_method_handler(self._talk)}
+        methods: Any = {METHOD: grpc.stream_stream_rpc_method_handler(self._serve_stream)}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, methods),))
         pair = (identity.key.encode(), identity.certificate.encode())
         credentials = grpc.ssl_server_credentials([pair], identity.authority.encode(), require_client_auth=True)
         try:
-            port = server.add_secure_port(wanted, credentials)
+            port = server.add_secure_port(listen_address, credentials)
         except RuntimeError as error:
             raise OperationError(
-                f"cannot listen at {wanted} for the other hosts: another program has the port, or the address is not "
+                f"cannot listen at {listen_address} for the other hosts: another program has the port, "
+                "or the address is not "
                 "one of this machine"
             ) from error
         await server.start()
         self._server = server
-        self._log.info("other hosts reach this one at %s", join_address(self.plan.host, port))
-        return join_address(self.plan.host, port)
+        self._log.info("other hosts reach this one at %s", join_address(self.settings.host, port))
+        return join_address(self.settings.host, port)
 
     async def ask(self, address: str, name: str, message: Message, *, timeout_s: float) -> Message:
         """Ask the daemon of another host.
@@ -157,36 +158,36 @@ class Link:
             ForeignCookieError: it has another cookie.
             UnreachableError: it does not answer; it may have done what it was asked for.
         """
-        if (way := self._ways.get(address)) is None or way.is_over:
+        if (stream := self._streams_by_address.get(address)) is None or stream.is_closed:
             assert self._credentials is not None  # noqa: S101 - the link is open
             # The next daemon of a host may have another address.
-            self._ways = {at: each for at, each in self._ways.items() if not each.is_over}
+            self._streams_by_address = {at: each for at, each in self._streams_by_address.items() if not each.is_closed}
             channel = grpc.aio.secure_channel(address, self._credentials, options=CLIENT_OPTIONS)
-            way = self._ways[address] = Way(address, channel, f"/{SERVICE}/{METHOD}")
+            stream = self._streams_by_address[address] = HostStream(address, channel, f"/{SERVICE}/{METHOD}")
         try:
-            async with asyncio.timeout(timeout_s + SPARE_S):
-                return await way.ask(name, message, timeout_s=timeout_s)
+            async with asyncio.timeout(timeout_s + ANSWER_GRACE_S):
+                return await stream.ask(name, message, timeout_s=timeout_s)
         except TimeoutError:
             raise UnreachableError(f"{address} does not answer") from None
         except ForeignCookieError as error:
             self._log.error("%s", error)
             raise
 
-    async def _talk(self, questions: AsyncIterator[bytes], context: Any) -> None:
+    async def _serve_stream(self, questions: AsyncIterator[bytes], context: Any) -> None:
         """Answer another host, as long as its stream lasts."""
-        writer = Writer(context.write)
-        writer.send({"clock": boot_clock()})
-        answering: set[asyncio.Task[None]] = set()
+        writer = StreamMessageWriter(context.write)
+        writer.send({"clock": read_boot_clock()})
+        answer_tasks: set[asyncio.Task[None]] = set()
         try:
             async for question in questions:
-                task = asyncio.create_task(self._answer(writer, json.loads(question)))
-                answering.add(task)
-                task.add_done_callback(answering.discard)
+                task = asyncio.create_task(self._answer_question(writer, json.loads(question)))
+                answer_tasks.add(task)
+                task.add_done_callback(answer_tasks.discard)
         finally:
-            for each in (writer.task, *answering):
+            for each in (writer.task, *answer_tasks):
                 each.cancel()
 
-    async def _answer(self, writer: Writer, question: Message) -> None:
+    async def _answer_question(self, writer: StreamMessageWriter, question: Message) -> None:
         try:
             answer = await self._handlers[question["name"]]({**question["message"], "until": question["until"]})
         except Exception as error:  # noqa: BLE001 - it is logged, and the other host gets it
@@ -196,9 +197,9 @@ class Link:
         writer.send({"number": question["number"], "answer": answer})
 
     async def close(self) -> None:
-        """Close everything."""
-        for way in self._ways.values():
-            await way.close()
-        self._ways = {}
+        """Close the streams to other hosts, and stop the server."""
+        for stream in self._streams_by_address.values():
+            await stream.close()
+        self._streams_by_address = {}
         if self._server is not None:
             await self._server.stop(None)

@@ -1,7 +1,7 @@
 """Carries messages between the members of groups, on this host and between hosts.
 
-Each question has a key. If its way breaks, it is sent again with the same key, and the member that has it already
-handles it no second time (`cluster.inbox`). A message waits only for its own receiver.
+Each question has a key. If its connection breaks, it is sent again with the same key, and the member that has it
+already does not handle it twice (`cluster.inbox`). A message waits only for its own receiver.
 """
 
 from __future__ import annotations
@@ -10,207 +10,231 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from quaestor_actors.adapters.etcd.store_thread import Spawner
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.core.peers.group import Group, Member
-from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.routing import ABSENT, CUT, REPEATED, Failure, receiver
-from quaestor_actors.core.peers.session_state import Local
-from quaestor_actors.peers.connection import Connection
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.core.peers.group import GroupState, StoredMember
+from quaestor_actors.core.peers.peer import PeerRecord
+from quaestor_actors.core.peers.routing import (
+    CONNECTION_CUT,
+    RECEIVER_ABSENT,
+    RETRIED_FAILURES,
+    DeliveryFailure,
+    select_receiver,
+)
+from quaestor_actors.core.peers.session_state import LocalMember
+from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError
 
-PAUSE_S = 0.01
-MOST_PAUSE_S = 0.2
-"""The pause before a message is sent again, at first and at last."""
-TELL_S = 10.0
-"""How long a message that needs no answer may be on its way."""
-LOOK_S = 1.0
-"""The longest time between two looks at a member that owes an answer."""
-MOST_UNREAD_BYTES = 8_000_000
-"""A member that has left so much unread gets no further message."""
-MOST_CARRIED_BYTES = 64_000_000
-"""Of all messages from members here that are on their way. They wait in memory while a receiver hangs."""
-_SHOWN = ("key", "sender", "body", "bytes", "trace", "is_repeat", "timeout_s", "until")
+FIRST_RETRY_DELAY_S = 0.01
+MAX_RETRY_DELAY_S = 0.2
+"""The first and the longest delay before a message is sent again."""
+ONE_WAY_TIMEOUT_S = 10.0
+"""The seconds allowed for delivering a message that needs no answer."""
+ANSWER_CHECK_INTERVAL_S = 1.0
+"""The longest time between two checks of a member that has not answered yet."""
+MAX_UNREAD_BYTES = 8_000_000
+"""The number of unread bytes above which a member gets no further message."""
+MAX_IN_FLIGHT_BYTES = 64_000_000
+"""The limit for all messages in flight from local members. They wait in memory while a receiver hangs."""
+_DELIVERED_FIELDS = ("key", "sender", "body", "bytes", "trace", "is_repeat", "timeout_s", "until")
 """The fields that the receiver gets."""
 
-_Place = tuple[int, str]
+_AnswerKey = tuple[int, str]
 
 
-class Messages:
-    """All messages that begin or end on this host."""
+class MessageRouter:
+    """Routes all messages that are sent or received by members on this host."""
 
-    def __init__(self, sessions: Iterable[GroupSession], connections: Mapping[int, Connection], loop: Spawner) -> None:
+    def __init__(
+        self, sessions: Iterable[GroupSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
+    ) -> None:
         """Take the sessions of the daemon, its connections, and its event loop."""
-        self.carried: Counter[str] = Counter()
-        """By group: how many messages of members here have reached their receivers, and were answered if needed."""
-        self.failed: Counter[str] = Counter()
-        """By group: how many have not."""
+        self.delivered_by_group: Counter[str] = Counter()
+        """The number of messages from local members that arrived, and were answered if needed, by group."""
+        self.failed_by_group: Counter[str] = Counter()
+        """The number of messages from local members that failed, by group."""
         self._sessions = sessions
         self._connections = connections
         self._loop = loop
-        self._carried_bytes = 0
-        self._answers: dict[_Place, asyncio.Future[Message]] = {}
-        """Those that members here owe, by the number of the connection and the key of the question."""
+        self._in_flight_bytes = 0
+        self._pending_answers: dict[_AnswerKey, asyncio.Future[Message]] = {}
+        """The answers that local members still owe, by connection number and question key."""
 
     # From members here
 
-    def ask(self, session: GroupSession, connection: Connection, fields: Message) -> None:
+    def send_question(self, session: GroupSession, connection: ControlConnection, fields: Message) -> None:
         """Carry a question to a member, and its answer back."""
         # The member may have left before the task begins.
-        self._loop.spawn(self._ask(session, connection, session.state.locals[connection.number], fields))
+        self._loop.spawn(
+            self._ask_and_reply(session, connection, session.state.local_members[connection.number], fields)
+        )
 
-    async def _ask(self, session: GroupSession, connection: Connection, local: Local, fields: Message) -> None:
-        # A question from before this connection may have been sent before, by this daemon or the one before.
-        is_repeat = fields["until"] - fields["timeout_s"] < connection.begun_at
-        answer = await self._carry(session, local, {**fields, "is_repeat": is_repeat})
+    async def _ask_and_reply(
+        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: Message
+    ) -> None:
+        # A question older than this connection may have been sent already, by this daemon or the previous one.
+        is_repeat = fields["until"] - fields["timeout_s"] < connection.opened_at
+        answer = await self._send_and_count(session, local, {**fields, "is_repeat": is_repeat})
         if (kind := answer.get("kind")) is None:
             connection.send({"answered": {**answer, "id": fields["id"]}})
         else:
             connection.send({"failed": {"id": fields["id"], "kind": kind, "reason": answer["reason"]}})
 
-    def tell(self, session: GroupSession, connection: Connection, fields: Message) -> None:
+    def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: Message) -> None:
         """Carry a message that needs no answer, to one member or to all others."""
-        local = session.state.locals[connection.number]
-        members = session.state.groups.get(local.group, Group()).members
+        local = session.state.local_members[connection.number]
+        members = session.state.groups.get(local.group, GroupState()).members
         others = [name for name in members if name != local.peer.identifier]
         for to in others if fields["to"] is None else [fields["to"]]:
-            letter = {**fields, "to": to, "key": None, "is_repeat": False, "timeout_s": TELL_S}
-            self._loop.spawn(self._tell(session, local, {**letter, "until": boot_clock() + TELL_S}))
+            envelope = {**fields, "to": to, "key": None, "is_repeat": False, "timeout_s": ONE_WAY_TIMEOUT_S}
+            self._loop.spawn(
+                self._send_one_way(session, local, {**envelope, "until": read_boot_clock() + ONE_WAY_TIMEOUT_S})
+            )
 
-    async def _tell(self, session: GroupSession, local: Local, letter: Message) -> None:
+    async def _send_one_way(self, session: GroupSession, local: LocalMember, envelope: Message) -> None:
         # Nobody waits for the outcome.
-        await self._carry(session, local, letter)
+        await self._send_and_count(session, local, envelope)
 
-    async def _carry(self, session: GroupSession, local: Local, fields: Message) -> Message:
+    async def _send_and_count(self, session: GroupSession, local: LocalMember, fields: Message) -> Message:
         """Carry a message, and return its answer, or the kind of failure and the reason."""
         size = len(fields.get("body") or fields.get("bytes") or "")
-        if self._carried_bytes + size > MOST_CARRIED_BYTES:
-            reason = f"messages with {self._carried_bytes:,} bytes are on their way from this host: send fewer at once"
+        if self._in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
+            reason = (
+                f"messages with {self._in_flight_bytes:,} bytes are on their way from this host: send fewer at once"
+            )
             answer: Message = {"kind": "input", "reason": reason}
         else:
-            self._carried_bytes += size
-            answer = await self._sent(session, {**fields, "group": local.group, "sender": local.peer.identifier})
-            self._carried_bytes -= size
-        (self.failed if "kind" in answer else self.carried)[local.group] += 1
+            self._in_flight_bytes += size
+            answer = await self._send_with_retries(
+                session, {**fields, "group": local.group, "sender": local.peer.identifier}
+            )
+            self._in_flight_bytes -= size
+        (self.failed_by_group if "kind" in answer else self.delivered_by_group)[local.group] += 1
         return answer
 
-    async def _sent(self, session: GroupSession, letter: Message) -> Message:
-        """Send a message until there is an answer, or its time is over."""
-        pause_s, why = PAUSE_S, ""
-        while boot_clock() < letter["until"]:
-            group = session.state.groups.get(letter["group"], Group())
-            found = receiver(letter["group"], group, letter["to"], is_repeat=letter["is_repeat"])
-            if isinstance(found, Failure):
+    async def _send_with_retries(self, session: GroupSession, envelope: Message) -> Message:
+        """Send a message repeatedly until it is answered or its deadline has passed."""
+        delay_s, why = FIRST_RETRY_DELAY_S, ""
+        while read_boot_clock() < envelope["until"]:
+            group = session.state.groups.get(envelope["group"], GroupState())
+            found = select_receiver(envelope["group"], group, envelope["to"], is_repeat=envelope["is_repeat"])
+            if isinstance(found, DeliveryFailure):
                 return found._asdict()
             if found is None:
-                why = f": no member leads {letter['group']}"
+                why = f": no member leads {envelope['group']}"
             else:
-                answer = await self._tried(session, found, letter)
+                answer = await self._send_once(session, found, envelope)
                 # Without a key, the receiver would not know a repeat.
-                if answer.get("kind") not in (REPEATED if letter["key"] is not None else {ABSENT}):
+                if answer.get("kind") not in (RETRIED_FAILURES if envelope["key"] is not None else {RECEIVER_ABSENT}):
                     return answer
-                letter["is_repeat"] |= answer["kind"] == CUT
+                envelope["is_repeat"] |= answer["kind"] == CONNECTION_CUT
                 why = f": {answer['reason']}"
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, MOST_PAUSE_S)
-        return {"kind": "timeout", "reason": f"there was no answer within {letter['timeout_s']:g} s{why}"}
+            await asyncio.sleep(delay_s)
+            delay_s = min(2 * delay_s, MAX_RETRY_DELAY_S)
+        return {"kind": "timeout", "reason": f"there was no answer within {envelope['timeout_s']:g} s{why}"}
 
-    async def _tried(self, session: GroupSession, member: Member, letter: Message) -> Message:
+    async def _send_once(self, session: GroupSession, member: StoredMember, envelope: Message) -> Message:
         """Send a message to its receiver once."""
         peer = member.peer
-        letter = {**letter, "receiver": peer.identifier, "process": _process(peer)}
-        if self._numbers_of(letter) or any(_has_lease(each, member.lease) for each in self._sessions):
-            return await self.deliver(letter)
-        if not peer.link or session.link is None:
-            return {"kind": "input", "reason": _no_way(member, letter["group"])}
+        envelope = {**envelope, "receiver": peer.identifier, "process": _identify_process(peer)}
+        if self._list_connection_numbers(envelope) or any(_has_lease(each, member.lease) for each in self._sessions):
+            return await self.deliver(envelope)
+        if not peer.link_address or session.link is None:
+            return {"kind": "input", "reason": _explain_missing_link(member, envelope["group"])}
         try:
-            timeout_s = letter["until"] - boot_clock()
-            return await session.link.ask(peer.link, "Deliver", letter, timeout_s=timeout_s)
+            timeout_s = envelope["until"] - read_boot_clock()
+            return await session.link.ask(peer.link_address, "Deliver", envelope, timeout_s=timeout_s)
         except ForeignCookieError as error:
             return {"kind": "input", "reason": str(error)}
         except UnreachableError as error:
-            return {"kind": CUT, "reason": str(error)}
+            return {"kind": CONNECTION_CUT, "reason": str(error)}
 
     # To members here
 
-    async def deliver(self, letter: Message) -> Message:
+    async def deliver(self, envelope: Message) -> Message:
         """Give a message to a member here, and return its answer."""
-        connection, name = self._connection_of(letter), letter["receiver"]
+        connection, name = self._find_receiver_connection(envelope), envelope["receiver"]
         if connection is None:
-            return {"kind": ABSENT, "reason": f"{name} is not connected to the peers daemon of its host"}
-        if connection.unread_bytes > MOST_UNREAD_BYTES:
-            return {"kind": ABSENT, "reason": f"{name} does not read its messages"}
-        message = {field: letter[field] for field in _SHOWN if field in letter}
-        if letter["key"] is None:
+            return {"kind": RECEIVER_ABSENT, "reason": f"{name} is not connected to the peers daemon of its host"}
+        if connection.unread_bytes > MAX_UNREAD_BYTES:
+            return {"kind": RECEIVER_ABSENT, "reason": f"{name} does not read its messages"}
+        message = {field: envelope[field] for field in _DELIVERED_FIELDS if field in envelope}
+        if envelope["key"] is None:
             connection.send({"message": {**message, "to_leader": False}})
             return {}
-        place = connection.number, letter["key"]
-        if (answer := self._answers.get(place)) is None:
-            answer = self._answers[place] = asyncio.get_running_loop().create_future()
-            connection.send({"message": {**message, "to_leader": letter["to"] is None}})
-            self._look_later(place, letter)
+        answer_key = connection.number, envelope["key"]
+        if (answer := self._pending_answers.get(answer_key)) is None:
+            answer = self._pending_answers[answer_key] = asyncio.get_running_loop().create_future()
+            connection.send({"message": {**message, "to_leader": envelope["to"] is None}})
+            self._schedule_answer_check(answer_key, envelope)
         return await asyncio.shield(answer)
 
-    def _look_later(self, place: _Place, letter: Message) -> None:
-        left_s = letter["until"] - boot_clock()
-        timer = asyncio.get_running_loop().call_later(min(left_s, LOOK_S), self._look, place, letter)
-        self._answers[place].add_done_callback(lambda _: timer.cancel())
+    def _schedule_answer_check(self, answer_key: _AnswerKey, envelope: Message) -> None:
+        left_s = envelope["until"] - read_boot_clock()
+        timer = asyncio.get_running_loop().call_later(
+            min(left_s, ANSWER_CHECK_INTERVAL_S), self._check_pending_answer, answer_key, envelope
+        )
+        self._pending_answers[answer_key].add_done_callback(lambda _: timer.cancel())
 
-    def _look(self, place: _Place, letter: Message) -> None:
-        """Wait no more for an answer when its time is over, or when its member hangs and another one leads."""
-        name = letter["receiver"]
-        if place not in self._answers:
+    def _check_pending_answer(self, answer_key: _AnswerKey, envelope: Message) -> None:
+        """Fail a pending answer if its deadline has passed, or if its member hangs and another one leads."""
+        name = envelope["receiver"]
+        if answer_key not in self._pending_answers:
             # The answer has come in this very moment.
             return
-        if boot_clock() >= letter["until"]:
-            reason = f"{name} has not answered within {letter['timeout_s']:g} s"
-            self._settle(place, {"kind": "timeout", "reason": reason})
-        elif letter["to"] is None and self._is_replaced(place[0], name):
-            self._settle(place, {"kind": CUT, "reason": f"{name} does not answer, and leads no more"})
+        if read_boot_clock() >= envelope["until"]:
+            reason = f"{name} has not answered within {envelope['timeout_s']:g} s"
+            self._resolve_answer(answer_key, {"kind": "timeout", "reason": reason})
+        elif envelope["to"] is None and self._is_replaced_leader(answer_key[0], name):
+            self._resolve_answer(
+                answer_key, {"kind": CONNECTION_CUT, "reason": f"{name} does not answer, and leads no more"}
+            )
         else:
-            self._look_later(place, letter)
+            self._schedule_answer_check(answer_key, envelope)
 
-    def _is_replaced(self, number: int, name: str) -> bool:
+    def _is_replaced_leader(self, number: int, name: str) -> bool:
         for session in self._sessions:
-            if (local := session.state.locals.get(number)) is not None:
-                leader = session.state.group_of(local).leader
-                is_silent = local.is_silent(boot_clock(), session.rules)
+            if (local := session.state.local_members.get(number)) is not None:
+                leader = session.state.get_group(local).leader
+                is_silent = local.is_silent(read_boot_clock(), session.rules)
                 return is_silent and leader is not None and leader.value != name
         return False
 
-    def _settle(self, place: _Place, answer: Message) -> None:
-        if (awaited := self._answers.pop(place, None)) is not None:
+    def _resolve_answer(self, answer_key: _AnswerKey, answer: Message) -> None:
+        if (awaited := self._pending_answers.pop(answer_key, None)) is not None:
             awaited.set_result(answer)
 
-    def answered(self, connection: Connection, fields: Message) -> None:
-        """Take the answer of a member here."""
-        self._settle((connection.number, fields.pop("key")), fields)
+    def on_answer(self, connection: ControlConnection, fields: Message) -> None:
+        """Pass the answer of a local member to the task that waits for it."""
+        self._resolve_answer((connection.number, fields.pop("key")), fields)
 
-    def lost(self, connection: Connection) -> None:
-        """Note the end of a connection: it answers no more."""
-        for place in [place for place in self._answers if place[0] == connection.number]:
-            self._settle(place, {"kind": CUT, "reason": "the connection of the member has ended"})
+    def on_connection_lost(self, connection: ControlConnection) -> None:
+        """Fail all answers that a closed connection still owes."""
+        for answer_key in [answer_key for answer_key in self._pending_answers if answer_key[0] == connection.number]:
+            self._resolve_answer(
+                answer_key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"}
+            )
 
-    def _connection_of(self, letter: Message) -> Connection | None:
-        connections = (self._connections.get(number) for number in self._numbers_of(letter))
+    def _find_receiver_connection(self, envelope: Message) -> ControlConnection | None:
+        connections = (self._connections.get(number) for number in self._list_connection_numbers(envelope))
         return next((each for each in connections if each is not None), None)
 
-    def _numbers_of(self, letter: Message) -> list[int]:
-        """Return the numbers of the connections over which the receiver has joined here, also of former ones."""
-        name = letter["group"], letter["receiver"]
+    def _list_connection_numbers(self, envelope: Message) -> list[int]:
+        """Return the numbers of the current and previous connections over which the receiver has joined here."""
+        name = envelope["group"], envelope["receiver"]
         return [
             number
             for session in self._sessions
-            for number in session.state.numbers.get(name, ())
-            if session.state.locals[number].has_joined
-            and _process(session.state.locals[number].peer) == letter["process"]
+            for number in session.state.member_numbers.get(name, ())
+            if session.state.local_members[number].has_joined
+            and _identify_process(session.state.local_members[number].peer) == envelope["process"]
         ]
 
 
-def _process(peer: Peer) -> list[str | int]:
-    """Return what distinguishes a process from any other one, in groups of the same name, too."""
+def _identify_process(peer: PeerRecord) -> list[str | int]:
+    """Return the values that identify a peer's process uniquely, even across groups of the same name."""
     return [peer.boot, peer.process.pid, peer.process.start_ticks]
 
 
@@ -218,7 +242,7 @@ def _has_lease(session: GroupSession, lease: int) -> bool:
     return session.state.lease is not None and session.state.lease.number == lease
 
 
-def _no_way(member: Member, group: str) -> str:
+def _explain_missing_link(member: StoredMember, group: str) -> str:
     return (
         f"{member.peer.identifier} is on another host ({member.peer.machine or member.peer.host}), and messages "
         f"go there only with a cookie that all hosts share: Cluster({group!r}, ..., cookie_file='FILE')"

@@ -5,36 +5,36 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
-from quaestor_actors.adapters.etcd.store_thread import Spawner
-from quaestor_actors.core.peers.joining import Address, UnusableMessageError
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.core.peers.join_request import Address, UnusableMessageError
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.host_cluster import HostCluster
-from quaestor_actors.peers.links import Handler, Link, LinkPlan
+from quaestor_actors.peers.host_cluster import MultiHostEtcd
+from quaestor_actors.peers.links import Handler, Link, LinkSettings
 from quaestor_actors.peers.stores import ChosenStore
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 
-class Neighbours:
+class NeighbourHosts:
     """Opens links, and starts the etcds of hosts, when a member needs them."""
 
-    def __init__(self, sessions: Iterable[GroupSession], deliver: Handler, loop: Spawner) -> None:
-        """Open nothing yet.
+    def __init__(self, sessions: Iterable[GroupSession], deliver: Handler, loop: TaskSpawner) -> None:
+        """Start without any link or etcd.
 
         Args:
-            sessions: those of the daemon.
+            sessions: the daemon's sessions.
             deliver: gives messages of other hosts to members here.
             loop: runs tasks.
         """
         self._sessions = sessions
         self._deliver = deliver
         self._loop = loop
-        self._links: dict[LinkPlan, Link] = {}
-        self._clusters: dict[Address, HostCluster] = {}
+        self._links: dict[LinkSettings, Link] = {}
+        self._clusters: dict[Address, MultiHostEtcd] = {}
 
-    async def link(self, store: ChosenStore, host: str) -> Link | None:
-        """Return the link of a group's daemon to those of other hosts, and have its etcd run if the hosts keep that.
+    async def open_link(self, store: ChosenStore, host: str) -> Link | None:
+        """Open and return a group's link to other hosts, and start its etcd if the hosts keep that together.
 
         Args:
             store: the etcd of the group.
@@ -46,43 +46,47 @@ class Neighbours:
         if not store.cookie_file:
             return None
         address = store.this or (host, 0)
-        cluster = None if store.this is None else self._cluster(store.this)
-        plan = LinkPlan(*address, store.cookie_file)
-        if (link := self._links.get(plan)) is None:
+        cluster = None if store.this is None else self._ensure_host_cluster(store.this)
+        settings = LinkSettings(*address, store.cookie_file)
+        if (link := self._links.get(settings)) is None:
             handlers = {"Deliver": self._deliver}
             if cluster is not None:
-                handlers |= {"Hello": cluster.hello, "Admit": cluster.admit, "Defragment": cluster.defragment}
-            link = self._links[plan] = Link(plan, handlers)
+                handlers |= {
+                    "Hello": cluster.handle_hello,
+                    "Admit": cluster.handle_admit,
+                    "Defragment": cluster.handle_defragment,
+                }
+            link = self._links[settings] = Link(settings, handlers)
         if cluster is not None and store.hosts is not None:
             cluster.hosts = store.hosts.names
         try:
             await link.open()
         except OperationError as error:
             raise UnusableMessageError(str(error)) from error
-        if cluster is not None and store.hosts is not None and (lack := cluster.start(store.hosts, link)):
-            raise UnusableMessageError(lack)
+        if cluster is not None and store.hosts is not None and (start_error := cluster.start(store.hosts, link)):
+            raise UnusableMessageError(start_error)
         return link
 
-    def fault(self, store: ChosenStore) -> str:
-        """Return why the etcd that this host keeps with others does not run; empty: it does, or it is another."""
+    def get_etcd_error(self, store: ChosenStore) -> str:
+        """Return why the etcd that this host keeps with others is down; empty: it runs, or is not kept here."""
         cluster = None if store.this is None else self._clusters.get(store.this)
-        return "" if cluster is None else cluster.fault
+        return "" if cluster is None else cluster.outage_reason
 
-    def _cluster(self, this: Address) -> HostCluster:
-        if (found := self._clusters.get(this)) is None:
-            found = self._clusters[this] = HostCluster(this)
-            self._loop.spawn(self._look_after(found))
+    def _ensure_host_cluster(self, this_host: Address) -> MultiHostEtcd:
+        if (found := self._clusters.get(this_host)) is None:
+            found = self._clusters[this_host] = MultiHostEtcd(this_host)
+            self._loop.spawn(self._manage_cluster(found))
         return found
 
-    async def _look_after(self, cluster: HostCluster) -> None:
+    async def _manage_cluster(self, cluster: MultiHostEtcd) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
-            sessions = (each for each in self._sessions if each.store.this == cluster.this)
-            await cluster.look_after([each for each in sessions if each.state.is_current])
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            sessions = (each for each in self._sessions if each.store.this == cluster.own_address)
+            await cluster.run_periodic_tasks([each for each in sessions if each.state.is_current])
 
     async def close(self) -> None:
         """Close all links, and stop all etcds."""
-        for link in self._links.values():
-            await link.close()
+        for open_link in self._links.values():
+            await open_link.close()
         for cluster in self._clusters.values():
             await cluster.stop()

@@ -1,6 +1,6 @@
 """An etcd that the peers daemon keeps for groups whose members name none: for this machine alone, or with other hosts.
 
-It listens on a Unix socket in the daemon's folder, which only this user can open, and its data survives a reboot.
+It listens on a Unix socket in the daemon's directory, which only this user can open, and its data survives a reboot.
 """
 
 from __future__ import annotations
@@ -14,109 +14,109 @@ import signal
 import time
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.members import EtcdMembers
+from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.adapters.etcd.program import choose_etcd
-from quaestor_actors.adapters.keeper.care import EtcdCare
-from quaestor_actors.adapters.machine.disk_faults import fault_of
+from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
+from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.core.etcd.choice import NoEtcdError
 from quaestor_actors.core.etcd.upkeep import UpkeepRules
 from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.peers.etcd_process import ALONE, EtcdPlan, spawn_etcd
+from quaestor_actors.peers.etcd_process import STANDALONE_PLAN, EtcdPlan, spawn_etcd
 from quaestor_actors.util import system_calls
 
-SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
-"""The address is relative to the daemon's folder, which is its working directory. etcd wants a name and a number."""
+OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
+"""The way to reach etcd: a socket in the daemon's working directory. etcd wants a name and a number."""
 
-RULES = UpkeepRules(is_attended=True)
+UPKEEP_RULES = UpkeepRules(is_attended=True)
 
-RESTART_S = 0.1
-"""The pause before a new start. It doubles each time that etcd ends soon, up to `MOST_RESTART_S`."""
-MOST_RESTART_S = 5.0
-SETTLED_S = 2.0
-"""An etcd that has run for this time was started well."""
-FAULT_S = 10.0
-"""How long the reason for the end of etcd is of interest."""
-STOP_S = 5.0
-LOOK_S = 0.01
-LOG_BYTES = 1_000_000
-ERRORS = frozenset({"error", "dpanic", "panic", "fatal"})
-"""The levels of the messages with which etcd ends."""
+FIRST_RESTART_DELAY_S = 0.1
+"""The first delay before a restart. It doubles each time etcd exits early, up to `MAX_RESTART_DELAY_S`."""
+MAX_RESTART_DELAY_S = 5.0
+STABLE_AFTER_S = 2.0
+"""The seconds that etcd must run for its start to count as successful."""
+ERROR_RETENTION_S = 10.0
+"""The seconds for which the reason for etcd's exit is still reported."""
+STOP_TIMEOUT_S = 5.0
+POLL_INTERVAL_S = 0.01
+MAX_LOG_BYTES = 1_000_000
+ERROR_LEVELS = frozenset({"error", "dpanic", "panic", "fatal"})
+"""The log levels of the messages that explain why etcd has exited."""
 
 
 class OwnEtcd:
     """Keeps one etcd running in the working directory. All methods belong on the daemon's event loop."""
 
-    def __init__(self, pid: int | None, plan: EtcdPlan = ALONE, spec: StoreSpec = SPEC) -> None:
-        """Take over an etcd that was started already.
+    def __init__(self, pid: int | None, plan: EtcdPlan = STANDALONE_PLAN, spec: StoreSpec = OWN_ETCD_SPEC) -> None:
+        """Adopt an etcd that was started already.
 
         Args:
-            pid: that of the etcd; None: start nothing yet.
+            pid: the etcd's pid; None: start nothing yet.
             plan: the way to start it.
             spec: the way to reach it.
         """
         self.plan = plan
-        """The next start follows it."""
-        self.store = EtcdMembers(spec, environ={}, log=logging.getLogger("etcd.care"))
-        self.care = EtcdCare(self.store, RULES)
-        self._caring: asyncio.Task[None] | None = None
+        """The settings for the next start of etcd."""
+        self.store = EtcdAdminClient(spec, environ={}, log=logging.getLogger("etcd.care"))
+        self.maintenance = EtcdMaintainer(self.store, UPKEEP_RULES)
+        self._maintenance_task: asyncio.Task[None] | None = None
         self._pid = pid
         self._pidfd: int | None = None
-        """Signals go by this: if the daemon's parent reaps etcd, its pid is free before the daemon knows."""
-        self._restarting: asyncio.TimerHandle | None = None
+        """The pidfd for signals. If the daemon's parent reaps etcd, the pid is free before the daemon knows."""
+        self._restart_timer: asyncio.TimerHandle | None = None
         self._is_stopping = False
-        self._pause_s = RESTART_S
+        self._restart_delay_s = FIRST_RESTART_DELAY_S
         self._started_at = time.monotonic()
         self._ended_at = 0.0
-        self._fault = ""
+        self._last_error = ""
         self._log = logging.getLogger("etcd")
 
     @property
-    def fault(self) -> str:
-        """Why etcd does not run, or has not until a moment ago; empty: it does, or the reason is unknown."""
-        return self._fault if time.monotonic() < self._ended_at + FAULT_S else ""
+    def recent_error(self) -> str:
+        """The reason why etcd is down, or was until a moment ago; empty: it runs, or the reason is unknown."""
+        return self._last_error if time.monotonic() < self._ended_at + ERROR_RETENTION_S else ""
 
     @property
     def _log_file(self) -> Path:
         return Path(f"{self.plan.name}.log")
 
-    def begin(self) -> None:
+    def watch_adopted_process(self) -> None:
         """Watch the etcd that was started already."""
         if self._pid is not None:
-            self._watch(self._pid)
+            self._watch_process(self._pid)
 
     def start(self) -> str:
         """Start etcd, unless it runs or is about to; return the reason, with the remedy, if no etcd may run."""
-        if self._pid is not None or self._restarting is not None:
+        if self._pid is not None or self._restart_timer is not None:
             return ""
         try:
-            program = choose_etcd(Path(self.plan.data), search_path=os.environ.get("PATH", os.defpath))
+            program = choose_etcd(Path(self.plan.data_directory), search_path=os.environ.get("PATH", os.defpath))
             self._pid = spawn_etcd(program.path, self.plan)
         except NoEtcdError as error:
             return str(error)
         except OSError as error:
-            self._restart(f"it does not start: {error.strerror}")
+            self._schedule_restart(f"it does not start: {error.strerror}")
         else:
             self._started_at = time.monotonic()
-            self._watch(self._pid)
+            self._watch_process(self._pid)
         return ""
 
-    def _watch(self, pid: int) -> None:
+    def _watch_process(self, pid: int) -> None:
         try:
             self._pidfd = system_calls.pidfd_open(pid)
         except ProcessLookupError:
-            asyncio.get_running_loop().call_soon(self._ended, pid)
+            asyncio.get_running_loop().call_soon(self._on_exit, pid)
         else:
-            asyncio.get_running_loop().add_reader(self._pidfd, self._ended, pid)
+            asyncio.get_running_loop().add_reader(self._pidfd, self._on_exit, pid)
 
-    def _signal(self, number: signal.Signals) -> None:
+    def _send_signal(self, number: signal.Signals) -> None:
         if self._pidfd is not None:
             # It may just have ended.
             with contextlib.suppress(ProcessLookupError):
                 system_calls.pidfd_send_signal(self._pidfd, number)
 
-    def _ended(self, pid: int) -> None:
+    def _on_exit(self, pid: int) -> None:
         code = 0
         if self._pidfd is not None:
             asyncio.get_running_loop().remove_reader(self._pidfd)
@@ -128,60 +128,62 @@ class OwnEtcd:
         self._pid = None
         if not self._is_stopping:
             was_killed = f"it was ended by {signal.Signals(-code).name}" if code < 0 else ""
-            self._restart(was_killed or f"it has ended{_last_error(self._log_file)}")
+            self._schedule_restart(was_killed or f"it has ended{_read_last_error(self._log_file)}")
 
-    def _restart(self, reason: str) -> None:
+    def _schedule_restart(self, reason: str) -> None:
         self._ended_at = time.monotonic()
-        self._fault = f"the etcd of the peers daemon does not run: {fault_of(Path.cwd()) or reason}"
-        has_settled = self._ended_at > self._started_at + SETTLED_S
-        self._pause_s = RESTART_S if has_settled else min(2 * self._pause_s, MOST_RESTART_S)
-        self._log.error("%s; it starts again in %g s", self._fault, self._pause_s)
-        self._restarting = asyncio.get_running_loop().call_later(self._pause_s, self._start_again)
+        self._last_error = f"the etcd of the peers daemon does not run: {find_write_error(Path.cwd()) or reason}"
+        has_settled = self._ended_at > self._started_at + STABLE_AFTER_S
+        self._restart_delay_s = (
+            FIRST_RESTART_DELAY_S if has_settled else min(2 * self._restart_delay_s, MAX_RESTART_DELAY_S)
+        )
+        self._log.error("%s; it starts again in %g s", self._last_error, self._restart_delay_s)
+        self._restart_timer = asyncio.get_running_loop().call_later(self._restart_delay_s, self._start_again)
 
     def _start_again(self) -> None:
-        self._restarting = None
-        if lack := self.start():
-            self._restart(lack)
+        self._restart_timer = None
+        if start_error := self.start():
+            self._schedule_restart(start_error)
 
     def restart(self) -> None:
-        """End etcd. It starts again soon."""
-        # An orderly end could take minutes: etcd waits for its connections to lost hosts.
-        self._signal(signal.SIGKILL)
+        """Kill etcd. It is restarted soon."""
+        # A graceful shutdown could take minutes: etcd waits for its connections to lost hosts.
+        self._send_signal(signal.SIGKILL)
 
-    def keep_log_small(self) -> None:
-        """Rename the log when it is large, and look after the data. Call this each second."""
-        # On a full disk it stays as it is.
+    def maintain_log_and_data(self) -> None:
+        """Rotate the log when it is large, and keep the data maintenance running. Call this each second."""
+        # On a full disk the log is not rotated.
         with contextlib.suppress(LogRotationError):
-            rotate(self._log_file, max_bytes=LOG_BYTES, files=1)
-        if self._caring is None and self._pid is not None:
-            self._caring = asyncio.get_running_loop().create_task(self.care.run())
-        elif self._caring is not None and self._caring.done():
-            # It ends only with an error.
-            self._caring.result()
+            rotate(self._log_file, max_bytes=MAX_LOG_BYTES, files=1)
+        if self._maintenance_task is None and self._pid is not None:
+            self._maintenance_task = asyncio.get_running_loop().create_task(self.maintenance.run())
+        elif self._maintenance_task is not None and self._maintenance_task.done():
+            # The task ends only with an error.
+            self._maintenance_task.result()
 
     async def stop(self) -> None:
         """Stop etcd, and wait for its end."""
         self._is_stopping = True
-        if self._restarting is not None:
-            self._restarting.cancel()
-        if self._caring is not None:
-            self._caring.cancel()
+        if self._restart_timer is not None:
+            self._restart_timer.cancel()
+        if self._maintenance_task is not None:
+            self._maintenance_task.cancel()
         await self.store.close()
-        self._signal(signal.SIGTERM)
-        end = time.monotonic() + STOP_S
+        self._send_signal(signal.SIGTERM)
+        end = time.monotonic() + STOP_TIMEOUT_S
         while self._pid is not None:
             if time.monotonic() > end:
-                self._signal(signal.SIGKILL)
-            await asyncio.sleep(LOOK_S)
+                self._send_signal(signal.SIGKILL)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
 
-def _last_error(log: Path) -> str:
+def _read_last_error(log: Path) -> str:
     """Return the last error in etcd's log, as the end of a sentence."""
     with contextlib.suppress(OSError):
         for line in reversed(log.read_text(encoding="utf-8", errors="replace").splitlines()):
             # Stack traces may follow it, and others write lines, too.
             with contextlib.suppress(ValueError, LookupError, TypeError):
                 entry = json.loads(line)
-                if entry["level"] in ERRORS:
+                if entry["level"] in ERROR_LEVELS:
                     return f": {entry['msg']}" + (f": {entry['error']}" if "error" in entry else "")
     return f"; see {log}"

@@ -1,6 +1,6 @@
 """Keeps each session up to date with the cluster of its members and with its cookie.
 
-Members and the daemon may run on while their cluster gets another etcd, other credentials or another cookie.
+Members and the daemon may keep running while their cluster gets another etcd, other credentials or another cookie.
 """
 
 from __future__ import annotations
@@ -9,85 +9,87 @@ import asyncio
 import logging
 from dataclasses import dataclass, replace
 
-from quaestor_actors.adapters.etcd.store_thread import Spawner
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.records.store_file import ClusterHost
-from quaestor_actors.core.peers.joining import JoinRequest
-from quaestor_actors.core.peers.session_state import Altered
+from quaestor_actors.core.peers.join_request import JoinRequest
+from quaestor_actors.core.peers.session_state import PeerUpdated
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import stores
-from quaestor_actors.peers.background import in_background
+from quaestor_actors.peers.background import run_in_daemon_thread
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.parts import Parts
-from quaestor_actors.peers.sessions import Sessions
+from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.stores import ChosenStore
 
-INTERVAL_S = 2.0
+UPDATE_INTERVAL_S = 2.0
 
 
 @dataclass(slots=True)
-class _Followed:
+class _TrackedSession:
     request: JoinRequest
-    """That of the last member that has joined."""
+    """The request of the last member that has joined."""
     host: ClusterHost | None = None
-    """The one for which the link was opened."""
+    """The host for which the link was opened."""
     error: str = ""
-    """The last one, which is in the log."""
+    """The last error that was logged."""
 
 
-class SessionUpdates:
-    """One task for each session that depends on a cluster or a cookie."""
+class SessionUpdater:
+    """Runs one update task for each session that depends on a cluster or a cookie."""
 
-    def __init__(self, sessions: Sessions, parts: Parts, loop: Spawner) -> None:
-        """Follow nothing yet."""
+    def __init__(self, sessions: SessionPool, components: LazyComponents, loop: TaskSpawner) -> None:
+        """Start without any tracked session."""
         self._sessions = sessions
-        self._parts = parts
+        self._components = components
         self._loop = loop
-        self._followed: dict[GroupSession, _Followed] = {}
+        self._tracked_sessions: dict[GroupSession, _TrackedSession] = {}
         self._log = logging.getLogger("daemon")
 
-    def follow(self, session: GroupSession, request: JoinRequest) -> None:
+    def track_session(self, session: GroupSession, request: JoinRequest) -> None:
         """Repeat the choice of etcd and link for a member that has joined, as long as its session lasts."""
         # The certificates of an etcd that the daemon keeps change only with a restart.
-        if session.store.is_kept or not (request.mark or request.cookie_file):
+        if session.store.is_kept or not (request.environment_tag or request.cookie_file):
             return
-        if session not in self._followed:
-            self._followed[session] = _Followed(request, stores.host_in_cluster(request.mark))
-            self._loop.spawn(self._run(session, self._followed[session]))
-        self._followed[session].request = request
+        if session not in self._tracked_sessions:
+            self._tracked_sessions[session] = _TrackedSession(
+                request, stores.find_cluster_host(request.environment_tag)
+            )
+            self._loop.spawn(self._update_periodically(session, self._tracked_sessions[session]))
+        self._tracked_sessions[session].request = request
 
-    async def _run(self, session: GroupSession, followed: _Followed) -> None:
+    async def _update_periodically(self, session: GroupSession, tracked: _TrackedSession) -> None:
         while session in self._sessions:
-            await asyncio.sleep(INTERVAL_S)
+            await asyncio.sleep(UPDATE_INTERVAL_S)
             try:
-                await self._update(session, followed)
+                await self._update_session(session, tracked)
             except OperationError as error:
-                if str(error) != followed.error:
+                if str(error) != tracked.error:
                     self._log.warning("the groups in %s keep their previous settings: %s", session.store.name, error)
-                followed.error = str(error)
+                tracked.error = str(error)
             else:
-                followed.error = ""
-        del self._followed[session]
+                tracked.error = ""
+        del self._tracked_sessions[session]
 
-    async def _update(self, session: GroupSession, followed: _Followed) -> None:
-        store, host = await in_background(_choose, followed.request)
+    async def _update_session(self, session: GroupSession, tracked: _TrackedSession) -> None:
+        store, host = await run_in_daemon_thread(_choose_store_and_host, tracked.request)
         # Otherwise the cluster has no etcd any more, or its runtime directory is gone.
         if store == session.store:
-            session.use(store)
-            if store.cookie_file and host != followed.host:
-                await self._replace_link(session, followed.request)
-                followed.host = host
+            session.update_store(store)
+            if store.cookie_file and host != tracked.host:
+                await self._replace_link(session, tracked.request)
+                tracked.host = host
         if session.link is not None:
             await session.link.open()
 
     async def _replace_link(self, session: GroupSession, request: JoinRequest) -> None:
         """Listen at the address that the host has now, and tell the other hosts."""
-        here = await in_background(stores.address_here, request, session.store)
-        link = session.link = await self._parts.neighbours.link(session.store, here)
-        for number, local in tuple(session.state.locals.items()):
-            if link is not None and not local.over and local.peer.link != link.address:
-                session.apply(Altered(number=number, peer=replace(local.peer, link=link.address)))
+        here = await run_in_daemon_thread(stores.find_advertised_address, request, session.store)
+        link = session.link = await self._components.neighbours.open_link(session.store, here)
+        for number, local in tuple(session.state.local_members.items()):
+            if link is not None and not local.end_reason and local.peer.link_address != link.address:
+                session.apply(PeerUpdated(number=number, peer=replace(local.peer, link_address=link.address)))
 
 
-def _choose(request: JoinRequest) -> tuple[ChosenStore, ClusterHost | None]:
+def _choose_store_and_host(request: JoinRequest) -> tuple[ChosenStore, ClusterHost | None]:
     stores.fetch_cluster(request)
-    return stores.choose(request), stores.host_in_cluster(request.mark)
+    return stores.choose_store(request), stores.find_cluster_host(request.environment_tag)

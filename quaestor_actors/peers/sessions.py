@@ -1,4 +1,4 @@
-"""The sessions of the daemon: one for each etcd, and for each time of a lease there."""
+"""The sessions of the daemon: one for each etcd and lease duration."""
 
 from __future__ import annotations
 
@@ -10,50 +10,50 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.store_thread import Spawner
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.adapters.records.takeovers import may_take_over
-from quaestor_actors.core.peers.joining import UnusableMessageError
-from quaestor_actors.peers.connection import Connection
+from quaestor_actors.adapters.records.takeovers import may_adopt_lease
+from quaestor_actors.core.peers.join_request import UnusableMessageError
+from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.kept_hosts import KeptHosts
-from quaestor_actors.peers.records import Records
+from quaestor_actors.peers.kept_hosts import KeptEtcdsFile
+from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenStore
 
 LEASES_NAME = "leases.json"
-MAJORITY_S = 3600.0
-"""How long a host without members waits for a majority, which it may be needed for. The others may be gone for good."""
+MAJORITY_WAIT_S = 3600.0
+"""The seconds that a host without members waits for a majority that may need it. Others may never return."""
 
 
-class Sessions:
+class SessionPool:
     """Creates sessions when they are needed, and remembers their leases for the next daemon."""
 
     def __init__(
         self,
         *,
-        loop: Spawner,
-        connections: Mapping[int, Connection],
-        records: Records,
-        members_changed: Callable[[], None],
-        fault: Callable[[ChosenStore], str],
+        loop: TaskSpawner,
+        connections: Mapping[int, ControlConnection],
+        records: GroupEventLog,
+        on_members_changed: Callable[[], None],
+        get_etcd_error: Callable[[ChosenStore], str],
         idle_s: float,
     ) -> None:
         """Take what the sessions need (`GroupSession` explains it), and how long they stay after their last member."""
         self._loop = loop
         self._connections = connections
         self._records = records
-        self._members_changed = members_changed
-        self._fault = fault
+        self._on_members_changed = on_members_changed
+        self._get_etcd_error = get_etcd_error
         self._idle_s = idle_s
         self._sessions: dict[ChosenStore, GroupSession] = {}
         self._unused_since: dict[ChosenStore, float] = {}
         self._answered_at: dict[ChosenStore, float] = {}
-        """When each etcd was last known to answer, or its session began."""
-        self._leases = _saved_leases()
-        self._kept = KeptHosts()
-        self._resumed: set[ChosenStore] = set()
-        """Etcds of several hosts with which this daemon goes on, before it knows whether other hosts have members."""
+        """The time at which each etcd was last known to answer, or at which its session began."""
+        self._leases = _load_leases()
+        self._kept_hosts = KeptEtcdsFile()
+        self._resumed_stores: set[ChosenStore] = set()
+        """The multi-host etcds that this daemon has resumed before it knows whether other hosts have members."""
         self._log = logging.getLogger("daemon")
 
     def __iter__(self) -> Iterator[GroupSession]:
@@ -65,25 +65,27 @@ class Sessions:
         return any(map(self._is_used, self))
 
     def _is_used(self, session: GroupSession) -> bool:
-        """Return whether a member needs the session. Those on other hosts need the etcd that this one helps to keep."""
-        state, store, now = session.state, session.store, boot_clock()
+        """Return whether a member needs the session. Remote members need the etcd that this host helps to keep."""
+        state, store, now = session.state, session.store, read_boot_clock()
         if state.is_current:
-            self._resumed.discard(store)
+            self._resumed_stores.discard(store)
             self._answered_at[store] = now
-        may_answer = now < self._answered_at.setdefault(store, now) + MAJORITY_S
+        may_answer = now < self._answered_at.setdefault(store, now) + MAJORITY_WAIT_S
         # The keys of members that have ended are deleted as soon as etcd answers.
         return _has_members(session) or (
-            may_answer and (bool(state.locals) or _is_shared(session) or store in self._resumed)
+            may_answer and (bool(state.local_members) or _is_shared(session) or store in self._resumed_stores)
         )
 
-    def to_resume(self) -> tuple[ChosenStore, ...]:
-        """Return the etcds that the daemon before has kept for members on other hosts alone."""
-        self._resumed |= {*self._kept.before}
-        return self._kept.before
+    def claim_stores_to_resume(self) -> tuple[ChosenStore, ...]:
+        """Mark as resumed, and return, the etcds that the previous daemon kept only for remote members."""
+        self._resumed_stores |= {*self._kept_hosts.previous_stores}
+        return self._kept_hosts.previous_stores
 
-    def terms_end_at(self) -> float:
+    def compute_latest_term_end(self) -> float:
         """Return the time until which some member here may believe that it leads."""
-        return max((local.until for session in self for local in session.state.locals.values()), default=0.0)
+        return max(
+            (local.leads_until for session in self for local in session.state.local_members.values()), default=0.0
+        )
 
     def open(self, store: ChosenStore, group: str) -> GroupSession:
         """Return the session for a new member of a group.
@@ -93,28 +95,30 @@ class Sessions:
         """
         for session in self:
             other = session.store
-            if not store.is_shared_with(other) and any(each.group == group for each in session.state.locals.values()):
+            if not store.is_shared_with(other) and any(
+                each.group == group for each in session.state.local_members.values()
+            ):
                 raise UnusableMessageError(
                     f"{group} has members here that use another etcd ({other.name}, not {store.name}), so it would "
                     "have two leaders: name the same `etcd` for all of them"
                 )
         self._unused_since.pop(store, None)
         if store not in self._sessions:
-            self._sessions[store] = self._begin(store)
-        self._sessions[store].use(store)
+            self._sessions[store] = self._create_session(store)
+        self._sessions[store].update_store(store)
         return self._sessions[store]
 
     def renew_lease(self, store: ChosenStore, group: str) -> None:
-        """Open the session for a member now, if the daemon before has left a lease there. It raises as `open` does."""
-        if self._leases.get(_name_lease(store)):
+        """Open a member's session now if the previous daemon has left a lease there. It raises as `open` does."""
+        if self._leases.get(_build_lease_key(store)):
             self.open(store, group)
 
-    def _begin(self, store: ChosenStore) -> GroupSession:
-        key = _name_lease(store)
+    def _create_session(self, store: ChosenStore) -> GroupSession:
+        key = _build_lease_key(store)
         # Version 0.2.0 named the lease in a cluster's etcd like any other.
         previous = replace(store, cluster=None)
-        if key not in self._leases and all(_name_lease(each.store) != _name_lease(previous) for each in self):
-            self._leases[key] = self._leases.pop(_name_lease(previous), 0)
+        if key not in self._leases and all(_build_lease_key(each.store) != _build_lease_key(previous) for each in self):
+            self._leases[key] = self._leases.pop(_build_lease_key(previous), 0)
 
         def save_lease(lease: int) -> None:
             self._leases = (
@@ -127,7 +131,7 @@ class Sessions:
                 self._log.error("cannot write %s: %s", LEASES_NAME, error.strerror)
 
         lease, takeovers = self._leases.get(key, 0), Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json")
-        if lease and not may_take_over(takeovers, now=boot_clock(), ttl_s=store.spec.lease_ttl_s):
+        if lease and not may_adopt_lease(takeovers, now=read_boot_clock(), ttl_s=store.spec.lease_ttl_s):
             lease = 0
         return GroupSession(
             store,
@@ -136,44 +140,44 @@ class Sessions:
             lease=lease,
             save_lease=save_lease,
             records=self._records,
-            members_changed=self._members_changed,
-            fault=partial(self._fault, store),
+            members_changed=self._on_members_changed,
+            explain_etcd_outage=partial(self._get_etcd_error, store),
         )
 
     def close_unused(self) -> None:
         """Close sessions that have had no member for some time."""
-        now = boot_clock()
+        now = read_boot_clock()
         for store, session in tuple(self._sessions.items()):
             if self._is_used(session):
                 self._unused_since.pop(store, None)
             elif now > self._unused_since.setdefault(store, now) + self._idle_s:
                 del self._sessions[store], self._unused_since[store], self._answered_at[store]
                 self._loop.spawn(session.close(is_over=True))
-        self._kept.note(
+        self._kept_hosts.save_stores(
             session.store
             for session in self
-            if not _has_members(session) and (_is_shared(session) or session.store in self._resumed)
+            if not _has_members(session) and (_is_shared(session) or session.store in self._resumed_stores)
         )
 
     async def close(self, *, is_over: bool) -> None:
         """Close all sessions.
 
         Args:
-            is_over: whether their leases end, too; otherwise the next daemon goes on with them.
+            is_over: whether their leases end, too; otherwise the next daemon continues with them.
         """
         for session in self:
             await session.close(is_over=is_over)
 
 
-def _name_lease(store: ChosenStore) -> str:
+def _build_lease_key(store: ChosenStore) -> str:
     """Return the name under which the lease of a session is saved."""
     etcd = store.cluster or f"{store.name} {store.spec.user or ''}"
     return f"{etcd} {store.spec.lease_ttl_s:g}"
 
 
 def _has_members(session: GroupSession) -> bool:
-    """Return whether a member here has not ended."""
-    return any(not local.over for local in session.state.locals.values())
+    """Return whether the session has a local member that has not ended."""
+    return any(not local.end_reason for local in session.state.local_members.values())
 
 
 def _is_shared(session: GroupSession) -> bool:
@@ -181,7 +185,7 @@ def _is_shared(session: GroupSession) -> bool:
     return session.store.this is not None and any(group.members for group in session.state.groups.values())
 
 
-def _saved_leases() -> dict[str, int]:
+def _load_leases() -> dict[str, int]:
     try:
         document = json.loads(Path(LEASES_NAME).read_text(encoding="utf-8"))
         return {str(key): int(lease) for key, lease in document.items()}

@@ -12,13 +12,13 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import Spawner
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.core.etcd.space import is_full_refusal
-from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.core.etcd.space import is_database_full_error
+from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.session_state import Local, Session
-from quaestor_actors.core.peers.slots import Settled, Slot, Slots, Step, Writing
+from quaestor_actors.core.peers.session_state import LocalMember, PeersSession
+from quaestor_actors.core.peers.slots import WriteInFlight, WritePhase, WriteResult, WriteSlot, WriteSlotPool
 from quaestor_actors.core.revision_offset import to_revision
 from quaestor_actors.core.store import (
     Condition,
@@ -33,331 +33,365 @@ from quaestor_actors.core.store import (
     StoreFullError,
     StoreUnavailableError,
 )
-from quaestor_actors.peers.connection import Connection
-from quaestor_actors.peers.followers import Reader, Watches
+from quaestor_actors.peers.connection import ControlConnection
+from quaestor_actors.peers.followers import StateReader, StateWatches
 from quaestor_actors.peers.stores import ChosenStore
 
-WRITE_S = 6.0
-"""How long a write is repeated. Electing a new leader of etcd takes one or two seconds."""
+WRITE_TIMEOUT_S = 6.0
+"""The seconds for which a write is retried. Electing a new leader of etcd takes one or two seconds."""
 
 
-class _Following(NamedTuple):
+class _StateSubscription(NamedTuple):
     """A member's request to follow a state."""
 
     group: str
     fields: Message
     lease: int
-    """That of the daemon when the request came. While it is the same, etcd has not been replaced."""
-    reader: Reader
+    """The daemon's lease when the request came. While it is the same, etcd has not been replaced."""
+    reader: StateReader
     is_replacement: bool = False
     """Whether the member has a copy from before a restore, until the reader has sent the new one."""
 
 
-class _Result(NamedTuple):
-    """What has come of one try to write."""
+class _WriteAttemptResult(NamedTuple):
+    """The result of one attempt to write."""
 
     revision: int = 0
-    """0: a condition does not hold, or there is an error."""
+    """The revision of the write; 0: a condition does not hold, or there is an error."""
     error: StoreError | None = None
-    is_open: bool = False
-    """Whether it may have taken effect despite the error, or still may."""
-    slot: Slot | None = None
+    is_uncertain: bool = False
+    """Whether the write may have taken effect despite the error, or still may."""
+    slot: WriteSlot | None = None
 
 
-class States:
-    """The shared states. All methods belong on the daemon's event loop."""
+class SharedStates:
+    """Serves the shared states to local members. All methods belong on the daemon's event loop."""
 
     def __init__(
-        self, store: ChosenStore, loop: Spawner, *, session: Callable[[], Session], trouble: Callable[[], str]
+        self,
+        store: ChosenStore,
+        loop: TaskSpawner,
+        *,
+        get_session: Callable[[], PeersSession],
+        get_last_error: Callable[[], str],
     ) -> None:
         """Begin without any state.
 
         Args:
             store: the etcd that has the states.
             loop: runs tasks.
-            session: returns the present state of the groups, with the lease of this daemon.
-            trouble: returns why etcd has not answered for some time; empty: it does.
+            get_session: returns the current state of the groups, with the lease of this daemon.
+            get_last_error: returns why etcd has not answered for some time; empty: it does.
         """
         # A connection of its own, so that a large state never delays the lease.
         self._etcd = EtcdStore(store.spec, environ={}, log=logging.getLogger("etcd"), readable_key=keys.PREFIX)
         self._loop = loop
         self._store = store
-        self._session = session
-        self._trouble = trouble
-        self._following: dict[tuple[int, Any], _Following] = {}
-        """By connection and the number that the member has given."""
-        self._watches = Watches(self._etcd, loop, self._offset)
-        self._slots = Slots(prefix="", lease=0)
-        self._writing: dict[tuple[int, Any], tuple[asyncio.Task[Any] | None, Slot | None]] = {}
-        """By connection and the number that the member has given: the task of a write, and its present slot, if any."""
-        self.changed: Counter[str] = Counter()
-        """How often members here have changed the states of each group."""
+        self._get_session = get_session
+        self._get_last_error = get_last_error
+        self._subscriptions: dict[tuple[int, Any], _StateSubscription] = {}
+        """The subscriptions, by connection number and the member's request id."""
+        self._watches = StateWatches(self._etcd, loop, self._get_offset)
+        self._slots = WriteSlotPool(prefix="", lease=0)
+        self._pending_writes: dict[tuple[int, Any], tuple[asyncio.Task[Any] | None, WriteSlot | None]] = {}
+        """The task and the current slot (if any) of each write, by connection number and request id."""
+        self.changes_by_group: Counter[str] = Counter()
+        """The number of changes that local members have made to shared states, by group."""
 
-    def use(self, store: ChosenStore) -> None:
-        """Take the present settings of the etcd."""
+    def update_store(self, store: ChosenStore) -> None:
+        """Apply the current settings of the etcd."""
         before, self._store = self._store, store
         if store.spec != before.spec:
             self._loop.spawn(self._etcd.redirect(store.spec))
 
     async def close(self) -> None:
         """Close the connection to etcd."""
-        for each in self._following.values():
-            each.reader.leave()
+        for each in self._subscriptions.values():
+            each.reader.leave_watch()
         await self._etcd.close()
 
     # Following
 
-    def follow(self, connection: Connection, group: str, fields: Message) -> None:
+    def follow(self, connection: ControlConnection, group: str, fields: Message) -> None:
         """Send a member the whole state and then each change, or all changes since a revision."""
         self.forget(connection, fields["id"])
-        if fields["since"] is not None and fields["since"] < self._offset():
+        if fields["since"] is not None and fields["since"] < self._get_offset():
             _refuse_changes(connection, fields)
             return
-        reader = Reader(connection, fields["id"], fields["since"])
-        # A faulty etcd is a reason to refuse the first look. Later, the state is in use.
-        fault = partial(self._fault, is_accepted=fields["unsafe"])
-        self._watches.add(reader, keys.state_prefix(group, fields["state"]), fault)
-        self._following[connection.number, fields["id"]] = _Following(group, fields, self._lease(), reader)
+        reader = StateReader(connection, fields["id"], fields["since"])
+        # An unsafe etcd is a reason to refuse only the first read. Later, the state is in use.
+        check_store = partial(self._check_store_safety, accepts_unsafe=fields["unsafe"])
+        self._watches.add_reader(reader, keys.build_state_prefix(group, fields["state"]), check_store)
+        self._subscriptions[connection.number, fields["id"]] = _StateSubscription(
+            group, fields, self._get_lease_number(), reader
+        )
 
-    def follow_anew(self) -> None:
-        """Send all copies again, because the offset has changed. Changes go on, unless etcd may be another one."""
-        for each in [each for each in self._following.values() if each.reader.watch is not None]:
+    def resubscribe_all(self) -> None:
+        """Resend all copies because the offset has changed. Change feeds continue unless etcd may be replaced."""
+        for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.fields["since"] is None:
                 self._replace_copy(each)
-            elif each.lease != self._lease():
+            elif each.lease != self._get_lease_number():
                 self.forget(each.reader.connection, each.fields["id"])
                 _refuse_changes(each.reader.connection, each.fields)
 
     def replace_copies(self, group: str) -> None:
         """Send a group's copies again at the end of its restore. A watch cannot tell when it has sent all of that."""
-        for each in [each for each in self._following.values() if each.reader.watch is not None]:
+        for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.group == group and each.fields["since"] is None:
                 self._replace_copy(each)
 
     def has_outdated_copy(self, number: int) -> bool:
         """Return whether the member with a connection has yet to get a copy that has the last restore."""
-        own = (each for (asked, _), each in self._following.items() if asked == number and each.is_replacement)
+        own = (
+            each
+            for (connection_number, _), each in self._subscriptions.items()
+            if connection_number == number and each.is_replacement
+        )
         return any(each.reader.watch is not None and not each.reader.revision for each in own)
 
-    def _replace_copy(self, following: _Following) -> None:
-        connection = following.reader.connection
-        self.follow(connection, following.group, following.fields)
-        asked = connection.number, following.fields["id"]
-        self._following[asked] = self._following[asked]._replace(is_replacement=True)
+    def _replace_copy(self, subscription: _StateSubscription) -> None:
+        connection = subscription.reader.connection
+        self.follow(connection, subscription.group, subscription.fields)
+        request_key = connection.number, subscription.fields["id"]
+        self._subscriptions[request_key] = self._subscriptions[request_key]._replace(is_replacement=True)
 
-    def _offset(self) -> int:
-        return self._session().offset
+    def _get_offset(self) -> int:
+        return self._get_session().token_offset
 
-    def _lease(self) -> int:
-        lease = self._session().lease
+    def _get_lease_number(self) -> int:
+        lease = self._get_session().lease
         return 0 if lease is None else lease.number
 
-    def forget(self, connection: Connection, number: Any) -> None:
-        """Send a member no more changes, or repeat its write no more."""
-        asked = connection.number, number
-        if asked in self._writing:
-            writer, slot = self._writing.pop(asked)
+    def forget(self, connection: ControlConnection, number: Any) -> None:
+        """Cancel a member's subscription, or stop retrying its write."""
+        request_key = connection.number, number
+        if request_key in self._pending_writes:
+            writer, slot = self._pending_writes.pop(request_key)
             if slot is not None:
-                self._slots = self._slots.given_up(slot)
+                self._slots = self._slots.abandon(slot)
             if writer is not None:
                 writer.cancel()
-        if asked in self._following:
-            self._following.pop(asked).reader.leave()
+        if request_key in self._subscriptions:
+            self._subscriptions.pop(request_key).reader.leave_watch()
 
-    def lost(self, connection: Connection) -> None:
-        """Note the end of a connection."""
-        for asked, number in (*self._following, *self._writing):
-            if asked == connection.number:
+    def on_connection_lost(self, connection: ControlConnection) -> None:
+        """Cancel all subscriptions and writes of a closed connection."""
+        for connection_number, number in (*self._subscriptions, *self._pending_writes):
+            if connection_number == connection.number:
                 self.forget(connection, number)
 
-    async def _fault(self, *, is_accepted: bool) -> str:
+    async def _check_store_safety(self, *, accepts_unsafe: bool) -> str:
         """Return why this etcd must not have shared states; empty: it may."""
-        if self._store.is_kept or self._store.is_managed or is_accepted:
+        if self._store.is_kept or self._store.is_managed or accepts_unsafe:
             return ""
-        return await self._etcd.data_loss()
+        return await self._etcd.explain_data_loss_risk()
 
     # Reading and writing
 
     async def read(self, group: str, state: str, key: str) -> Message:
         """Return the newest value of a key, or its absence."""
-        listing = await self._etcd.get(keys.state_prefix(group, state) + key)
+        listing = await self._etcd.get(keys.build_state_prefix(group, state) + key)
         found = {"value": listing.entries[0].value} if listing.entries else {}
-        return {"revision": listing.revision + self._offset(), **found}
+        return {"revision": listing.revision + self._get_offset(), **found}
 
-    def write(self, connection: Connection, local: Local, fields: Message) -> Coroutine[Any, Any, Message]:
+    def write(self, connection: ControlConnection, local: LocalMember, fields: Message) -> Coroutine[Any, Any, Message]:
         """Begin to change keys together, exactly once; wait for the revision, or the failure.
 
         Args:
-            connection: that of the member.
+            connection: the member's connection.
             local: the member.
-            fields: those of the message `set`.
+            fields: the fields of the message `set`.
         """
-        asked = connection.number, fields["id"]
+        request_key = connection.number, fields["id"]
         # The member may forget it before the task begins.
-        self._writing[asked] = None, None
-        return self._write(asked, local, fields)
+        self._pending_writes[request_key] = None, None
+        return self._write_with_retries(request_key, local, fields)
 
-    async def _write(self, asked: tuple[int, Any], local: Local, fields: Message) -> Message:
-        end = self._now() + WRITE_S
+    async def _write_with_retries(self, request_key: tuple[int, Any], local: LocalMember, fields: Message) -> Message:
+        deadline = self._read_clock() + WRITE_TIMEOUT_S
         try:
-            if reason := await self._fault(is_accepted=fields["unsafe"]):
-                return _failure("input", reason)
-            while asked in self._writing:
-                self._writing[asked] = asyncio.current_task(), None
-                if (outcome := await self._outcome(asked, local, fields, end)) is not None:
+            if reason := await self._check_store_safety(accepts_unsafe=fields["unsafe"]):
+                return _build_failure("input", reason)
+            while request_key in self._pending_writes:
+                self._pending_writes[request_key] = asyncio.current_task(), None
+                if (outcome := await self._attempt_write(request_key, local, fields, deadline)) is not None:
                     return outcome
                 await asyncio.sleep(FIRST_RETRY_S)
-            return _failure("etcd", "the member has not waited; nothing was written")
+            return _build_failure("etcd", "the member has not waited; nothing was written")
         finally:
-            self._writing.pop(asked, None)
+            self._pending_writes.pop(request_key, None)
 
-    async def _outcome(self, asked: tuple[int, Any], local: Local, fields: Message, end: float) -> Message | None:
+    async def _attempt_write(
+        self, request_key: tuple[int, Any], local: LocalMember, fields: Message, deadline: float
+    ) -> Message | None:
         """Return the outcome of a write; None: nothing was written, and the next try may succeed."""
-        session, trouble = self._session(), self._trouble()
+        session, last_error = self._get_session(), self._get_last_error()
         only_deletes = all(value is None for value in fields["values"].values())
-        if (trouble and not (only_deletes and is_full_refusal(trouble))) or self._now() > end:
-            return _failure("etcd", f"{trouble or session.trouble or 'etcd does not answer'}; nothing was written")
-        if session.lease is None or session.is_heir:
+        if (last_error and not (only_deletes and is_database_full_error(last_error))) or self._read_clock() > deadline:
+            return _build_failure(
+                "etcd", f"{last_error or session.last_error or 'etcd does not answer'}; nothing was written"
+            )
+        if session.lease is None or session.is_taking_over_lease:
             return None
         lease = session.lease.number
-        operations, conditions = _change(local, fields, lease, session.offset)
-        # Without this, late requests of the daemon before could take effect (`core.peers.session`).
-        conditions.append(HasRevision(key=keys.daemon_key(lease), mod_revision=session.daemon_revision))
-        result = await self._write_with_slot(asked, operations, conditions, lease, end)
-        if only_deletes and isinstance(result.error, StoreFullError) and not (result.is_open or self._slots.open):
+        operations, conditions = _build_transaction(local, fields, lease, session.token_offset)
+        # Without this, late requests of the previous daemon could take effect (`core.peers.session`).
+        conditions.append(HasRevision(key=keys.build_daemon_key(lease), mod_revision=session.daemon_revision))
+        result = await self._write_with_slot(request_key, operations, conditions, lease, deadline)
+        if (
+            only_deletes
+            and isinstance(result.error, StoreFullError)
+            and not (result.is_uncertain or self._slots.unresolved_slots)
+        ):
             result = await self._delete_without_slot(operations, conditions)
         if result.error is not None:
-            return _reason(result.error, is_open=result.is_open)
+            return _convert_store_error(result.error, is_uncertain=result.is_uncertain)
         if result.revision:
-            self.changed[local.group] += 1
-            return {"revision": result.revision + self._offset()}
-        if result.slot is not None and result.slot.is_lost(await self._find(result.slot.key)):
-            self._slots = self._slots.without_free()
+            self.changes_by_group[local.group] += 1
+            return {"revision": result.revision + self._get_offset()}
+        if result.slot is not None and result.slot.is_lost(await self._fetch_entry(result.slot.key)):
+            self._slots = self._slots.discard_free_slots()
             return None
-        return await self._refusal(local, fields, lease, end)
+        return await self._explain_refusal(local, fields, lease, deadline)
 
     async def _write_with_slot(
-        self, asked: tuple[int, Any], operations: list[Operation], conditions: list[Condition], lease: int, end: float
-    ) -> _Result:
+        self,
+        request_key: tuple[int, Any],
+        operations: list[Operation],
+        conditions: list[Condition],
+        lease: int,
+        deadline: float,
+    ) -> _WriteAttemptResult:
         """Write exactly once, with as many requests as that takes."""
         try:
-            slot = await self._slot(lease)
+            slot = await self._acquire_slot(lease)
         except StoreError as error:
-            return _Result(error=error)
-        writing = Writing(operations=tuple(operations), conditions=tuple(conditions), slot=slot, lease=lease)
-        self._writing[asked] = asyncio.current_task(), slot
-        found, failure = await self._settled(writing, end)
-        self._writing[asked] = asyncio.current_task(), None
-        is_open = isinstance(found, Writing) and found.is_open
-        self._slots = self._slots.given_up(found.slot) if is_open else self._slots.released(found.slot)
-        revision = found.revision if isinstance(found, Settled) else 0
-        return _Result(revision=revision, error=failure, is_open=is_open, slot=found.slot)
+            return _WriteAttemptResult(error=error)
+        writing = WriteInFlight(operations=tuple(operations), conditions=tuple(conditions), slot=slot, lease=lease)
+        self._pending_writes[request_key] = asyncio.current_task(), slot
+        found, failure = await self._send_until_settled(writing, deadline)
+        self._pending_writes[request_key] = asyncio.current_task(), None
+        is_uncertain = isinstance(found, WriteInFlight) and found.has_unanswered_request
+        self._slots = self._slots.abandon(found.slot) if is_uncertain else self._slots.release(found.slot)
+        revision = found.revision if isinstance(found, WriteResult) else 0
+        return _WriteAttemptResult(revision=revision, error=failure, is_uncertain=is_uncertain, slot=found.slot)
 
-    async def _delete_without_slot(self, operations: list[Operation], conditions: list[Condition]) -> _Result:
+    async def _delete_without_slot(
+        self, operations: list[Operation], conditions: list[Condition]
+    ) -> _WriteAttemptResult:
         """Delete in a full etcd, which refuses the put of a slot.
 
         The request is sent once. It names the current revisions of its keys, so a late one deletes no newer value.
         """
-        named, present = {each.key for each in conditions}, list[Condition]()
+        named, revision_checks = {each.key for each in conditions}, list[Condition]()
         for key in (each.key for each in operations if each.key not in named):
-            found = await self._find(key)
-            present.append(HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision))
+            found = await self._fetch_entry(key)
+            revision_checks.append(HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision))
         try:
-            outcome = await self._etcd.transact(operations, conditions=[*conditions, *present])
+            outcome = await self._etcd.transact(operations, conditions=[*conditions, *revision_checks])
         except StoreError as error:
-            return _Result(error=error, is_open=isinstance(error, StoreUnavailableError))
-        return _Result(revision=outcome.revision if outcome.succeeded else 0)
+            return _WriteAttemptResult(error=error, is_uncertain=isinstance(error, StoreUnavailableError))
+        return _WriteAttemptResult(revision=outcome.revision if outcome.succeeded else 0)
 
-    async def _find(self, key: str) -> KeyValue | None:
+    async def _fetch_entry(self, key: str) -> KeyValue | None:
         return next(iter((await self._etcd.get(key)).entries), None)
 
-    async def _slot(self, lease: int) -> Slot:
+    async def _acquire_slot(self, lease: int) -> WriteSlot:
         """Return a slot for a write, after the end of all writes whose outcome is unknown."""
         if self._slots.lease != lease:
-            self._slots = Slots(prefix=keys.slot_prefix(lease, os.urandom(8).hex()), lease=lease)
-        while self._slots.open:
-            slots, operations = self._slots.closing()
+            self._slots = WriteSlotPool(prefix=keys.build_slot_prefix(lease, os.urandom(8).hex()), lease=lease)
+        while self._slots.unresolved_slots:
+            slots, operations = self._slots.plan_closing()
             await self._etcd.transact(operations)
-            self._slots = self._slots.closed(slots)
-        self._slots, slot = self._slots.taken()
+            self._slots = self._slots.forget_closed(slots)
+        self._slots, slot = self._slots.acquire()
         if slot.revision:
             return slot
         created = await self._etcd.transact([Put(key=slot.key, value="", lease=lease)])
         return replace(slot, revision=created.revision)
 
-    async def _refusal(self, local: Local, fields: Message, lease: int, end: float) -> Message | None:
-        """Return the condition of the member that does not hold; None: it is one of the daemon."""
+    async def _explain_refusal(
+        self, local: LocalMember, fields: Message, lease: int, deadline: float
+    ) -> Message | None:
+        """Return a failure for the member's condition that does not hold; None: a daemon's condition failed."""
         if (token := fields["token"]) is not None:
-            leading = (await self._etcd.get(keys.candidate_key(local.group, lease, local.peer.identifier))).entries
-            if not leading or leading[0].mod_revision != to_revision(token, self._offset()):
-                return _failure("not_leader", f"the term {token} is over")
+            leading = (
+                await self._etcd.get(keys.build_candidate_key(local.group, lease, local.peer.identifier))
+            ).entries
+            if not leading or leading[0].mod_revision != to_revision(token, self._get_offset()):
+                return _build_failure("not_leader", f"the term {token} is over")
         if await self._is_restoring():
-            return await self._await_restore(end)
+            return await self._await_restore(deadline)
         if fields["revisions"]:
-            return _failure("changed", f"{', '.join(fields['revisions'])}: another member was faster")
+            return _build_failure("changed", f"{', '.join(fields['revisions'])}: another member was faster")
         return None
 
     async def _is_restoring(self) -> bool:
         return bool((await self._etcd.get(keys.RESTORING_KEY)).entries)
 
-    async def _await_restore(self, end: float) -> Message | None:
-        """Return the failure of a write that a restore has kept out; None: that is over, so try again."""
-        while self._now() < end - LAST_RETRY_S:
+    async def _await_restore(self, deadline: float) -> Message | None:
+        """Wait for a restore that blocks a write. Return the failure; None: the restore is over, so try again."""
+        while self._read_clock() < deadline - MAX_RETRY_S:
             await asyncio.sleep(FIRST_RETRY_S)
             if not await self._is_restoring():
                 return None
-        return _failure("etcd", "a backup is being restored; nothing was written")
+        return _build_failure("etcd", "a backup is being restored; nothing was written")
 
-    async def _settled(self, writing: Writing, end: float) -> tuple[Writing | Settled, StoreError | None]:
+    async def _send_until_settled(
+        self, writing: WriteInFlight, deadline: float
+    ) -> tuple[WriteInFlight | WriteResult, StoreError | None]:
         """Send a write until its outcome is known, or the time is over.
 
         Returns:
             The write or its outcome, and the reason why etcd refuses it, or does not answer.
         """
-        pause_s, reason = FIRST_RETRY_S, None
+        delay_s, reason = FIRST_RETRY_S, None
         while True:
             try:
-                found = await self._sent(writing)
+                found = await self._send_next_request(writing)
             except StoreFullError as error:
                 # etcd may have made the change nevertheless (`quotaApplierV3` in its server/etcdserver/apply.go).
                 if reason is not None:
                     return writing, error
-                writing, reason = writing.refused(), error
+                writing, reason = writing.on_error(), error
             except StoreUnavailableError as error:
-                writing = writing.unanswered()
-                if self._trouble() or self._now() > end:
+                writing = writing.on_no_answer()
+                if self._get_last_error() or self._read_clock() > deadline:
                     return writing, reason or error
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, LAST_RETRY_S)
+                await asyncio.sleep(delay_s)
+                delay_s = min(2 * delay_s, MAX_RETRY_S)
             except StoreError as error:
                 return writing, error
             else:
                 if found is None:
-                    lost = LeaseNotFoundError("this host has lost its lease, or etcd has lost data")
-                    return writing.unanswered(), reason or lost
-                if isinstance(found, Settled):
+                    lease_error = LeaseNotFoundError("this host has lost its lease, or etcd has lost data")
+                    return writing.on_no_answer(), reason or lease_error
+                if isinstance(found, WriteResult):
                     return found, None if found.revision else reason
                 writing = found
 
-    async def _sent(self, writing: Writing) -> Writing | Settled | None:
+    async def _send_next_request(self, writing: WriteInFlight) -> WriteInFlight | WriteResult | None:
         """Send the next request of a write; None: its outcome stays unknown."""
-        if writing.step is Step.LOOK:
-            return writing.seen(await self._find(writing.slot.key))
-        operations, conditions = writing.transaction()
-        return writing.answered(await self._etcd.transact(operations, conditions=conditions))
+        if writing.phase is WritePhase.READ_SLOT:
+            return writing.on_slot_read(await self._fetch_entry(writing.slot.key))
+        operations, conditions = writing.build_transaction()
+        return writing.on_answer(await self._etcd.transact(operations, conditions=conditions))
 
-    def _now(self) -> float:
+    def _read_clock(self) -> float:
         return asyncio.get_running_loop().time()
 
 
-def _refuse_changes(connection: Connection, fields: Message) -> None:
+def _refuse_changes(connection: ControlConnection, fields: Message) -> None:
     reason = f"the changes since {fields['since']} are not kept any more: they are from before a restore or a loss"
-    connection.send({"failed": {"id": fields["id"], **_failure("gone", reason)}})
+    connection.send({"failed": {"id": fields["id"], **_build_failure("gone", reason)}})
 
 
-def _change(local: Local, fields: Message, lease: int, offset: int) -> tuple[list[Operation], list[Condition]]:
-    """Return the operations that a member wishes, and its conditions."""
-    prefix = keys.state_prefix(local.group, fields["state"])
+def _build_transaction(
+    local: LocalMember, fields: Message, lease: int, offset: int
+) -> tuple[list[Operation], list[Condition]]:
+    """Return the operations that a member requests, and their conditions."""
+    prefix = keys.build_state_prefix(local.group, fields["state"])
     operations: list[Operation] = [
         Delete(key=prefix + key) if value is None else Put(key=prefix + key, value=value)
         for key, value in fields["values"].items()
@@ -368,19 +402,19 @@ def _change(local: Local, fields: Message, lease: int, offset: int) -> tuple[lis
     ]
     conditions.append(HasRevision(key=keys.RESTORING_KEY, mod_revision=0))
     if (token := fields["token"]) is not None:
-        candidate = keys.candidate_key(local.group, lease, local.peer.identifier)
+        candidate = keys.build_candidate_key(local.group, lease, local.peer.identifier)
         conditions.append(HasRevision(key=candidate, mod_revision=to_revision(token, offset)))
     return operations, conditions
 
 
-def _reason(error: StoreError, *, is_open: bool) -> Message | None:
+def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> Message | None:
     """Return the failure of a write; None: nothing was written, and the next try may succeed."""
-    if is_open:
-        return _failure("etcd", f"{error}; the value may have been written or not")
+    if is_uncertain:
+        return _build_failure("etcd", f"{error}; the value may have been written or not")
     if isinstance(error, StoreDeniedError):
-        return _failure("input", f"{error}; nothing was written")
-    return _failure("etcd", f"{error}; nothing was written") if isinstance(error, StoreFullError) else None
+        return _build_failure("input", f"{error}; nothing was written")
+    return _build_failure("etcd", f"{error}; nothing was written") if isinstance(error, StoreFullError) else None
 
 
-def _failure(kind: str, reason: str) -> Message:
+def _build_failure(kind: str, reason: str) -> Message:
     return {"kind": kind, "reason": reason}

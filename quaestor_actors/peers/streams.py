@@ -10,15 +10,15 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
-from quaestor_actors.cluster.door import Message
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.cluster.control_socket import Message
 
-MOST_UNSENT_BYTES = 16_000_000
-"""A host that has left so much unread gets no further question."""
-MOST_GREETING_S = 2.0
-"""The other host begins with the time there. If that takes longer, it is not exact enough."""
-_REFUSED = ("CERTIFICATE_VERIFY_FAILED", "CERTIFICATE_REQUIRED", "UNKNOWN_CA", "DECRYPT_ERROR")
-"""Words of BoringSSL about a certificate of another authority."""
+MAX_UNSENT_BYTES = 16_000_000
+"""The number of unsent bytes above which a host gets no further question."""
+MAX_GREETING_DELAY_S = 2.0
+"""The longest wait for the other host's first message, its clock time. A later one is too inexact."""
+_CERTIFICATE_ERRORS = ("CERTIFICATE_VERIFY_FAILED", "CERTIFICATE_REQUIRED", "UNKNOWN_CA", "DECRYPT_ERROR")
+"""The words in BoringSSL's errors about a certificate from another CA."""
 
 
 class UnreachableError(Exception):
@@ -29,107 +29,109 @@ class ForeignCookieError(UnreachableError):
     """Another host has another cookie, so it was asked nothing."""
 
 
-class Writer:
-    """Writes to a stream of gRPC, which takes one message after the other."""
+class StreamMessageWriter:
+    """Queues messages for a gRPC stream, which accepts only one write at a time."""
 
     def __init__(self, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Take the function of the stream."""
+        """Take the write function of the stream, and start the writing task."""
         self.unsent_bytes = 0
         self._write = write
-        self._waiting: asyncio.Queue[bytes] = asyncio.Queue()
-        self.task = asyncio.create_task(self._run())
+        self._unsent_messages: asyncio.Queue[bytes] = asyncio.Queue()
+        self.task = asyncio.create_task(self._write_queued_messages())
 
     def send(self, message: Message) -> None:
         """Send a message as soon as possible."""
         data = json.dumps(message, separators=(",", ":")).encode()
         self.unsent_bytes += len(data)
-        self._waiting.put_nowait(data)
+        self._unsent_messages.put_nowait(data)
 
-    async def _run(self) -> None:
+    async def _write_queued_messages(self) -> None:
         # The reader of the stream notices its end, with the reason.
         with suppress(grpc.aio.AioRpcError, grpc.aio.BaseError, asyncio.InvalidStateError):
             while True:
-                data = await self._waiting.get()
+                data = await self._unsent_messages.get()
                 await self._write(data)
                 self.unsent_bytes -= len(data)
 
 
-class Way:
+class HostStream:
     """The stream to another host. Once it has failed, it is of no more use."""
 
     def __init__(self, address: str, channel: grpc.aio.Channel, method: str) -> None:
         """Begin to connect.
 
         Args:
-            address: that of the other host, for people.
-            channel: the way there, which is closed at the end.
+            address: the other host's address, for messages.
+            channel: the channel to that host, which is closed at the end.
             method: the name of the stream.
         """
-        self.is_over = False
+        self.is_closed = False
         self._address = address
         self._channel = channel
-        self._offset_s = 0.0
-        """The time of the clock there is greater by this, or by a little more."""
-        self._writer: asyncio.Future[Writer] = asyncio.get_running_loop().create_future()
-        self._answers: dict[int, asyncio.Future[Message]] = {}
-        self._last = 0
-        self._task = asyncio.create_task(self._run(method))
+        self._clock_offset_s = 0.0
+        """The seconds by which the other host's clock is ahead of this one, or slightly less than that."""
+        self._writer: asyncio.Future[StreamMessageWriter] = asyncio.get_running_loop().create_future()
+        self._pending_answers: dict[int, asyncio.Future[Message]] = {}
+        self._last_question_number = 0
+        self._task = asyncio.create_task(self._run_stream(method))
 
     async def ask(self, name: str, message: Message, *, timeout_s: float) -> Message:
-        """Ask a question. It is of no use to the other host after its time.
+        """Ask a question and return the answer. The other host gets the deadline, too.
 
         Raises:
             ForeignCookieError: the host has another cookie.
             UnreachableError: it does not answer.
         """
-        until = boot_clock() + timeout_s
+        until = read_boot_clock() + timeout_s
         writer = await asyncio.shield(self._writer)
-        if writer.unsent_bytes > MOST_UNSENT_BYTES:
+        if writer.unsent_bytes > MAX_UNSENT_BYTES:
             raise UnreachableError(f"{self._address} does not read what it is sent")
-        self._last += 1
-        number, answer = self._last, asyncio.get_running_loop().create_future()
-        self._answers[number] = answer
-        writer.send({"number": number, "name": name, "message": message, "until": until + self._offset_s})
+        self._last_question_number += 1
+        number, answer = self._last_question_number, asyncio.get_running_loop().create_future()
+        self._pending_answers[number] = answer
+        writer.send({"number": number, "name": name, "message": message, "until": until + self._clock_offset_s})
         try:
             found: Message = await answer
             return found
         finally:
-            del self._answers[number]
+            del self._pending_answers[number]
 
-    async def _run(self, method: str) -> None:
-        end: Exception = UnreachableError(f"{self._address} has ended")
+    async def _run_stream(self, method: str) -> None:
+        closing_error: Exception = UnreachableError(f"{self._address} has ended")
         try:
-            await self._read(self._channel.stream_stream(method)())
+            await self._read_answers(self._channel.stream_stream(method)())
         except grpc.aio.AioRpcError as error:
             details = (error.details() or "").upper()
-            if any(word in details for word in _REFUSED):
-                end = ForeignCookieError(f"{self._address} has another cookie: all hosts need the same cookie_file")
+            if any(word in details for word in _CERTIFICATE_ERRORS):
+                closing_error = ForeignCookieError(
+                    f"{self._address} has another cookie: all hosts need the same cookie_file"
+                )
             else:
-                end = UnreachableError(f"{self._address} does not answer: {error.code().name.lower()}")
+                closing_error = UnreachableError(f"{self._address} does not answer: {error.code().name.lower()}")
         except UnreachableError as error:
-            end = error
+            closing_error = error
         finally:
-            self.is_over = True
-            awaited: list[asyncio.Future[Any]] = [self._writer, *self._answers.values()]
+            self.is_closed = True
+            awaited: list[asyncio.Future[Any]] = [self._writer, *self._pending_answers.values()]
             for each in awaited:
                 if not each.done():
-                    each.set_exception(end)
+                    each.set_exception(closing_error)
             if self._writer.exception() is None:
                 self._writer.result().task.cancel()
             await self._channel.close()
 
-    async def _read(self, stream: Any) -> None:
+    async def _read_answers(self, stream: Any) -> None:
         """Read answers until the stream ends."""
-        begun_at = boot_clock()
+        begun_at = read_boot_clock()
         greeting = await stream.read()
-        now = boot_clock()
-        if now > begun_at + MOST_GREETING_S:
+        now = read_boot_clock()
+        if now > begun_at + MAX_GREETING_DELAY_S:
             raise UnreachableError(f"{self._address} was too slow")
-        self._offset_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
-        self._writer.set_result(Writer(stream.write))
+        self._clock_offset_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
+        self._writer.set_result(StreamMessageWriter(stream.write))
         while (data := await stream.read()) is not grpc.aio.EOF:
             found = json.loads(data)
-            answer = self._answers.get(found["number"])
+            answer = self._pending_answers.get(found["number"])
             if answer is not None and not answer.done():
                 answer.set_result(found["answer"])
 

@@ -14,17 +14,17 @@ from __future__ import annotations
 from collections.abc import Callable
 
 FIRST_DESCRIPTOR = 1_000_000
-"""The descriptors of fakes are numbers that no open file has."""
+"""The first descriptor number of fake timers. No open file has such a number."""
 
 
 class FakeTimer:
     """Has the interface of `adapters.machine.timer.Timer`. `fd` is only a number, not an open file."""
 
     def __init__(self, clock: FakeClock, fd: int) -> None:
-        """Belong to a clock; use `FakeClock.timer` to make a timer."""
+        """Create a timer of a clock. Tests use `FakeClock.timer` instead."""
         self.fd = fd
         self.at: float | None = None
-        """The time at which it is due; None: never."""
+        """The time at which the timer is due; None: never."""
         self._clock = clock
 
     def set(self, at: float | None) -> None:
@@ -56,7 +56,7 @@ class FakeClock:
             epoch: The first value of `wall_clock`.
         """
         self._now = start
-        self._offset = epoch - start
+        self._wall_clock_offset = epoch - start
         self._timers: list[FakeTimer] = []
 
     def now(self) -> float:
@@ -65,7 +65,7 @@ class FakeClock:
 
     def wall_clock(self) -> float:
         """Return seconds since the epoch."""
-        return self._now + self._offset
+        return self._now + self._wall_clock_offset
 
     def timer(self) -> FakeTimer:
         """Return a new timer that is not set."""
@@ -90,7 +90,7 @@ class FakeClock:
         if seconds < 0:
             raise ValueError(f"time does not go back: {seconds} s")
         end = self._now + seconds
-        while at_due is not None and (stop := self._next_stop(end)) is not None:
+        while at_due is not None and (stop := self._find_next_due_time(end)) is not None:
             self._now = stop
             at_due()
         # A callback may have moved the time itself, even beyond the end.
@@ -106,8 +106,8 @@ class FakeClock:
 
     def turn_wall_clock(self, seconds: float) -> None:
         """Move only the wall clock, forward or back, like an administrator or NTP."""
-        self._offset += seconds
+        self._wall_clock_offset += seconds
 
-    def _next_stop(self, end: float) -> float | None:
+    def _find_next_due_time(self, end: float) -> float | None:
         times = (timer.at for timer in self._timers if timer.at is not None)
         return min((at for at in times if self._now < at <= end), default=None)

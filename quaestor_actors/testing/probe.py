@@ -1,11 +1,11 @@
 """Health checks whose results a test sets.
 
-news = []
-probe = FakeProbe(on_report=lambda key, health, detail: news.append((key, health)))
+reports = []
+probe = FakeProbe(on_report=lambda key, health, detail: reports.append((key, health)))
 probe.add("Worker/1")
 probe.answer("Worker/1", Health.NOT_SERVING)
 probe.check()
-assert news == [("Worker/1", Health.SERVING), ("Worker/1", Health.NOT_SERVING)]
+assert reports == [("Worker/1", Health.SERVING), ("Worker/1", Health.NOT_SERVING)]
 """
 
 from __future__ import annotations
@@ -41,25 +41,25 @@ class FakeProbe(Generic[Key]):
         self._on_report = on_report
         self._by_default = by_default
         self._answers: dict[Key, deque[Health | None]] = {}
-        self._last: dict[Key, Health | None] = {}
+        self._last_health: dict[Key, Health | None] = {}
 
     @property
     def watched(self) -> frozenset[Key]:
         """The watched members."""
-        return frozenset(self._last)
+        return frozenset(self._last_health)
 
     def add(self, key: Key, _target: object = None) -> None:
         """Watch a member from now on, and check it at once; its previous health is dropped."""
-        self._last[key] = None
-        self._check(key)
+        self._last_health[key] = None
+        self._check_member(key)
 
     def remove(self, key: Key) -> None:
         """Stop watching a member; no effect if it is not watched."""
-        self._last.pop(key, None)
+        self._last_health.pop(key, None)
 
     async def close(self) -> None:
         """Stop watching all members."""
-        self._last.clear()
+        self._last_health.clear()
 
     # For the test
 
@@ -76,19 +76,19 @@ class FakeProbe(Generic[Key]):
 
     def check(self) -> None:
         """Check every watched member once."""
-        for key in list(self._last):
+        for key in list(self._last_health):
             # `on_report` may stop watching other members.
-            if key in self._last:
-                self._check(key)
+            if key in self._last_health:
+                self._check_member(key)
 
-    def _check(self, key: Key) -> None:
-        health = self._verdict(key)
-        if health is None or health is self._last[key]:
+    def _check_member(self, key: Key) -> None:
+        health = self._pop_next_result(key)
+        if health is None or health is self._last_health[key]:
             return
-        self._last[key] = health
+        self._last_health[key] = health
         self._on_report(key, health, f"the test says {health.value}")
 
-    def _verdict(self, key: Key) -> Health | None:
+    def _pop_next_result(self, key: Key) -> Health | None:
         answers = self._answers.get(key)
         if answers is None:
             return self._by_default(key)

@@ -23,21 +23,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quaestor_actors.adapters.members.processes import Ending, WatchedProcess
+from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.testing.clock import FakeClock
-from quaestor_actors.util.ports import Holder
+from quaestor_actors.util.ports import PortHolder
 
 FIRST_DESCRIPTOR = 2_000_000
-"""The descriptors of fakes are numbers that no open file has."""
+"""The first descriptor number of fake processes. No open file has such a number."""
 FIRST_PID = 100
 FIRST_FREE_PORT = 40_000
 TICKS_PER_S = 100
 NO_EXIT_STATUS = "ended; exit status unknown, as an earlier supervisor had started it"
-HIDDEN = Holder(pid=None, text="a process of another user")
+HIDDEN_HOLDER = PortHolder(pid=None, description="a process of another user")
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -50,9 +50,9 @@ class FakeProcess:
     group: int
     """The pid of the leader of its process group."""
     tag: str = ""
-    """The member's mark in its environment; empty: the process is not a member."""
+    """The member's environment tag; empty: the process is not a member."""
     is_forked: bool = False
-    """A member has started it, and it inherited the environment: it is not a member itself, in spite of its tag."""
+    """Whether a member has started this process. It then has the member's tag, but is no member itself."""
     port: int | None = None
     """The port on which it listens, from its start to its end."""
     shares_port: bool = False
@@ -60,18 +60,18 @@ class FakeProcess:
     is_child: bool = True
     """Whether it is a child of the code under test, which then has to reap it. Otherwise it is reaped at once."""
     is_hidden: bool = False
-    """It belongs to another user, so `holder_of` does not find its pid."""
+    """Whether the process belongs to another user, so that `holder_of` does not find its pid."""
     ignores: set[signal.Signals] = field(default_factory=set)
     """The signals that it ignores, except SIGKILL and SIGSTOP."""
     code_when_asked: int | None = None
     """Its exit code after a signal asks it to end; None: the signal kills it."""
     resident_bytes: int = 10_000_000
     hangs: bool = False
-    """Stopped: signals other than SIGKILL and SIGCONT wait."""
+    """Whether the process is stopped, so that signals other than SIGKILL and SIGCONT wait."""
     waiting: list[signal.Signals] = field(default_factory=list)
     signals: list[signal.Signals] = field(default_factory=list)
     """All signals that it has received."""
-    ending: Ending | None = None
+    ending: ProcessExit | None = None
     """How it ended; None: it is alive."""
 
     @property
@@ -95,32 +95,32 @@ class FakeProcesses:
             clock: Sets the start times; a slow start moves it. None: the object makes its own clock.
         """
         self._clock = clock or FakeClock()
-        self._table: dict[int, FakeProcess] = {}
+        self._processes_by_pid: dict[int, FakeProcess] = {}
         self._descriptors: dict[int, FakeProcess] = {}
         self._last_pid = FIRST_PID - 1
         self._last_ticks = 0
         self._last_descriptor = FIRST_DESCRIPTOR - 1
         self._last_port = FIRST_FREE_PORT - 1
         self.next_pid: int | None = None
-        """The next process gets this pid, if it is free, to test reused pids."""
+        """The pid for the next process, if it is free. It serves to test reused pids."""
         self.spawn_takes_s = 0.0
         """The duration of each `spawn`."""
         self.spawn_faults: list[str] = []
-        """The next calls of `spawn` fail, each with one of these reasons."""
+        """The reasons with which the next calls of `spawn` fail, one for each call."""
         self.on_spawn: Callable[[FakeProcess], None] = lambda _process: None
-        """Called with each new member, before `spawn` returns."""
+        """A function that is called with each new member, before `spawn` returns."""
 
     # State for the test
 
     @property
     def alive(self) -> list[FakeProcess]:
         """All live processes, sorted by pid."""
-        return sorted((each for each in self._table.values() if each.is_alive), key=lambda each: each.pid)
+        return sorted((each for each in self._processes_by_pid.values() if each.is_alive), key=lambda each: each.pid)
 
     @property
     def zombies(self) -> list[FakeProcess]:
         """All processes that have ended and were not reaped."""
-        return [each for each in self._table.values() if not each.is_alive]
+        return [each for each in self._processes_by_pid.values() if not each.is_alive]
 
     @property
     def open_descriptors(self) -> frozenset[int]:
@@ -133,7 +133,7 @@ class FakeProcesses:
         Raises:
             KeyError: No process has it.
         """
-        return self._table[pid]
+        return self._processes_by_pid[pid]
 
     def is_readable(self, pidfd: int) -> bool:
         """Return whether the process of a descriptor has ended; False if the descriptor is closed."""
@@ -145,10 +145,16 @@ class FakeProcesses:
     def start(self, name: str, *, port: int | None = None, tag: str = "", is_child: bool = False) -> FakeProcess:
         """Start a process that is not a member and, by default, not a child of the code under test."""
         process = FakeProcess(
-            pid=self._free_pid(), start_ticks=self._ticks(), name=name, group=0, tag=tag, port=port, is_child=is_child
+            pid=self._allocate_pid(),
+            start_ticks=self._allocate_start_ticks(),
+            name=name,
+            group=0,
+            tag=tag,
+            port=port,
+            is_child=is_child,
         )
         process.group = process.pid
-        self._table[process.pid] = process
+        self._processes_by_pid[process.pid] = process
         return process
 
     def fork(self, parent: FakeProcess, *, leaves_group: bool = False, takes_port: bool = False) -> FakeProcess:
@@ -167,11 +173,11 @@ class FakeProcesses:
 
     def exit(self, process: FakeProcess, code: int = 0) -> None:
         """Let a process exit by itself; no effect if it has ended."""
-        self._end(process, Ending(reason=f"exited with code {code}", normal=code == 0, code=code))
+        self._end_process(process, ProcessExit(reason=f"exited with code {code}", is_normal=code == 0, code=code))
 
     def crash(self, process: FakeProcess, number: signal.Signals = signal.SIGSEGV) -> None:
         """Let a process die by a signal from outside; no effect if it has ended."""
-        self._end(process, Ending(reason=f"killed by {number.name}", normal=False, code=128 + number))
+        self._end_process(process, ProcessExit(reason=f"killed by {number.name}", is_normal=False, code=128 + number))
 
     def send(self, process: FakeProcess, number: signal.Signals) -> None:
         """Send a signal to one process.
@@ -190,11 +196,11 @@ class FakeProcesses:
                 process.hangs = False
                 waiting, process.waiting = process.waiting, []
                 for each in waiting:
-                    self._deliver(process, each)
+                    self._deliver_signal(process, each)
             case _ if process.hangs:
                 process.waiting.append(number)
             case _:
-                self._deliver(process, number)
+                self._deliver_signal(process, number)
 
     def close(self, *descriptors: int) -> None:
         """Close descriptors, like the kernel when their process ends; unknown ones are ignored."""
@@ -203,11 +209,11 @@ class FakeProcesses:
 
     def disown(self, prefix: str) -> None:
         """Simulate the end of the members' parent: another process reaps all members with this tag prefix."""
-        for process in list(self._table.values()):
+        for process in list(self._processes_by_pid.values()):
             if process.tag.startswith(prefix):
                 process.is_child = False
                 if not process.is_alive:
-                    del self._table[process.pid]
+                    del self._processes_by_pid[process.pid]
 
     # The functions of `adapters.members.processes`
 
@@ -223,7 +229,7 @@ class FakeProcesses:
         """Start a member in its own session. It listens at once.
 
         Raises:
-            SpawnError: There is no executable, or the test has set a fault.
+            SpawnError: There is no executable, or the test has set an error.
         """
         self._clock.advance(self.spawn_takes_s)
         if spec.executable is None:
@@ -232,21 +238,21 @@ class FakeProcesses:
             raise SpawnError(f"{self.spawn_faults.pop(0)}: {spec.executable}")
         process = self.start(spec.agent_type, port=port, tag=member, is_child=True)
         self.on_spawn(process)
-        return self._open(process)
+        return self._open_pidfd(process)
 
     def start_ticks(self, pid: int) -> int | None:
         """Return the start time of a live process; None for a zombie or no process."""
-        process = self._table.get(pid)
+        process = self._processes_by_pid.get(pid)
         return process.start_ticks if process is not None and process.is_alive else None
 
     def watch(self, process: ProcessId) -> WatchedProcess | None:
         """Open a descriptor of a live process; None if it has ended, even if another process has its pid now."""
         is_same = self.start_ticks(process.pid) == process.start_ticks
-        return self._open(self._table[process.pid]) if is_same else None
+        return self._open_pidfd(self._processes_by_pid[process.pid]) if is_same else None
 
     def watch_pid(self, pid: int) -> WatchedProcess | None:
         """Open a descriptor of the live process with this pid, or return None."""
-        return None if self.start_ticks(pid) is None else self._open(self._table[pid])
+        return None if self.start_ticks(pid) is None else self._open_pidfd(self._processes_by_pid[pid])
 
     def watch_child(self, pid: int) -> WatchedProcess:
         """Open a descriptor of a child that is not reaped yet, dead or alive.
@@ -254,9 +260,9 @@ class FakeProcesses:
         Raises:
             ProcessLookupError: No process has the pid.
         """
-        if pid not in self._table:
+        if pid not in self._processes_by_pid:
             raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
-        return self._open(self._table[pid])
+        return self._open_pidfd(self._processes_by_pid[pid])
 
     def wait(self, watched: WatchedProcess, *, timeout_s: float) -> bool:
         """Return whether a process ends within the timeout.
@@ -268,25 +274,25 @@ class FakeProcesses:
 
     def kill(self, watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
         """Send a signal to one process, but not to its group."""
-        self.send(self._of(watched), number)
+        self.send(self._get_process(watched), number)
 
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
         """Send a signal to all live processes of the group that the process leads."""
-        for each in list(self._table.values()):
+        for each in list(self._processes_by_pid.values()):
             if each.group == watched.process.pid and each.is_alive:
                 self.send(each, number)
 
-    def reap(self, watched: WatchedProcess) -> Ending:
+    def reap(self, watched: WatchedProcess) -> ProcessExit:
         """Kill the rest of an ended member's group, close its descriptor, and return how the member ended."""
-        process = self._of(watched)
+        process = self._get_process(watched)
         try:
             if not process.is_child:
                 if self.start_ticks(process.pid) is None:
                     self.signal_group(watched, signal.SIGKILL)
-                return Ending(reason=NO_EXIT_STATUS, normal=False)
+                return ProcessExit(reason=NO_EXIT_STATUS, is_normal=False)
             self.signal_group(watched, signal.SIGKILL)
-            del self._table[process.pid]
-            return process.ending or Ending(reason="ended", normal=False)
+            del self._processes_by_pid[process.pid]
+            return process.ending or ProcessExit(reason="ended", is_normal=False)
         finally:
             self.forget(watched)
 
@@ -296,25 +302,25 @@ class FakeProcesses:
         Raises:
             OSError: It is already closed.
         """
-        self._of(watched)
+        self._get_process(watched)
         del self._descriptors[watched.pidfd]
 
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
         """Return every live member whose tag has this prefix, with the rest of the tag."""
-        members = [each for each in self._tagged(prefix) if not each.is_forked]
+        members = [each for each in self._list_tagged(prefix) if not each.is_forked]
         return {each.id: each.tag.removeprefix(prefix) for each in members}
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
         """Return the live processes that members with this tag prefix have started and that have left their groups."""
-        return {each.id: each.tag.removeprefix(prefix) for each in self._tagged(prefix) if each.is_forked}
+        return {each.id: each.tag.removeprefix(prefix) for each in self._list_tagged(prefix) if each.is_forked}
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
         """Return whether a process leads a session and has such a tag, even if a member has started it."""
-        return any(found.id == process for found in self._tagged(prefix))
+        return any(found.id == process for found in self._list_tagged(prefix))
 
     def is_stopped(self, pid: int) -> bool:
         """Return whether a live process is suspended and reacts only to SIGKILL and SIGCONT."""
-        return self.start_ticks(pid) is not None and self._table[pid].hangs
+        return self.start_ticks(pid) is not None and self._processes_by_pid[pid].hangs
 
     def listens_on(self, process: ProcessId, port: int) -> bool:
         """Return whether a live process listens on a port, and is not hidden."""
@@ -322,7 +328,7 @@ class FakeProcesses:
 
     def rss_bytes(self, pid: int) -> int | None:
         """Return the resident memory of a live process."""
-        return None if self.start_ticks(pid) is None else self._table[pid].resident_bytes
+        return None if self.start_ticks(pid) is None else self._processes_by_pid[pid].resident_bytes
 
     # The functions of `util.ports`
 
@@ -339,12 +345,12 @@ class FakeProcesses:
         self._last_port += 1
         return self._last_port
 
-    def holder_of(self, port: int) -> Holder:
+    def holder_of(self, port: int) -> PortHolder:
         """Return the process that listens on a port."""
         process = self.listener(port)
         if process is None or process.is_hidden:
-            return HIDDEN
-        return Holder(pid=process.pid, text=f"pid {process.pid} ({process.name})")
+            return HIDDEN_HOLDER
+        return PortHolder(pid=process.pid, description=f"pid {process.pid} ({process.name})")
 
     def listener(self, port: int) -> FakeProcess | None:
         """Return the live process that listens on a port; the oldest, if there are several."""
@@ -352,20 +358,20 @@ class FakeProcesses:
 
     # Helpers
 
-    def _tagged(self, prefix: str) -> list[FakeProcess]:
+    def _list_tagged(self, prefix: str) -> list[FakeProcess]:
         return [each for each in self.alive if each.tag and each.pid == each.group and each.tag.startswith(prefix)]
 
-    def _open(self, process: FakeProcess) -> WatchedProcess:
+    def _open_pidfd(self, process: FakeProcess) -> WatchedProcess:
         self._last_descriptor += 1
         self._descriptors[self._last_descriptor] = process
         return WatchedProcess(process=process.id, pidfd=self._last_descriptor)
 
-    def _of(self, watched: WatchedProcess) -> FakeProcess:
+    def _get_process(self, watched: WatchedProcess) -> FakeProcess:
         if watched.pidfd not in self._descriptors:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
         return self._descriptors[watched.pidfd]
 
-    def _deliver(self, process: FakeProcess, number: signal.Signals) -> None:
+    def _deliver_signal(self, process: FakeProcess, number: signal.Signals) -> None:
         if not process.is_alive or number in process.ignores:
             return
         if process.code_when_asked is None:
@@ -373,14 +379,14 @@ class FakeProcesses:
         else:
             self.exit(process, process.code_when_asked)
 
-    def _end(self, process: FakeProcess, ending: Ending) -> None:
+    def _end_process(self, process: FakeProcess, ending: ProcessExit) -> None:
         if not process.is_alive:
             return
         process.ending = ending
         if not process.is_child:
-            del self._table[process.pid]
+            del self._processes_by_pid[process.pid]
 
-    def _free_pid(self) -> int:
+    def _allocate_pid(self) -> int:
         wanted, self.next_pid = self.next_pid, None
         if wanted is not None and self._is_free(wanted):
             return wanted
@@ -391,8 +397,8 @@ class FakeProcesses:
 
     def _is_free(self, pid: int) -> bool:
         # The kernel does not reuse a pid that is still the id of a group.
-        return pid not in self._table and all(each.group != pid for each in self._table.values())
+        return pid not in self._processes_by_pid and all(each.group != pid for each in self._processes_by_pid.values())
 
-    def _ticks(self) -> int:
+    def _allocate_start_ticks(self) -> int:
         self._last_ticks = max(self._last_ticks + 1, int(self._clock.now() * TICKS_PER_S))
         return self._last_ticks

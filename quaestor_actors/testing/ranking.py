@@ -17,8 +17,8 @@ from itertools import permutations
 from typing import Any
 from unittest import SkipTest
 
-from quaestor_actors.core.balancing.load import LoadReport, load_report_from_wire
-from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, OrderChange, Ranking, StandingOrder
+from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
+from quaestor_actors.core.balancing.ranking import Candidate, IncrementalOrder, KeyedRanking, OrderChange, Ranking
 from quaestor_actors.core.location import Location
 
 try:
@@ -32,10 +32,10 @@ NOW = 1000.0
 """The time of the first ranking, in seconds of the monotonic clock."""
 
 LATER_S = (0.0, 0.5, 1.0, 4.9, 5.0, 5.1, 60.0, 1e6)
-"""The candidates are ranked again after these times."""
+"""The delays after which the candidates are ranked again."""
 
 PERMUTED = 4
-"""Up to this number, the candidates are tried in every sequence."""
+"""The largest number of candidates that are tried in every permutation."""
 
 _int32s = st.integers(min_value=-(2**31), max_value=2**31 - 1)
 _floats = st.floats(allow_nan=True, allow_infinity=True)
@@ -54,7 +54,7 @@ class RankingContract(ABC):
     """
 
     settings: Settings | None = None
-    """Settings of hypothesis, such as the number of examples for each rule; None: those of the present profile."""
+    """Settings of hypothesis, such as the number of examples for each rule; None: those of the current profile."""
 
     @abstractmethod
     def make_ranking(self) -> Ranking:
@@ -75,7 +75,7 @@ class RankingContract(ABC):
             server_utilization=_shares,
         )
         anything = st.builds(
-            load_report_from_wire,
+            parse_load_report,
             timestamp_ticks=st.integers(0, 2**63 - 1),
             known_load_rate=_floats,
             request_capacity=st.integers(1, 2**31 - 1),
@@ -109,47 +109,47 @@ class RankingContract(ABC):
             assert Counter(each.location for each in ranked) == Counter(each.location for each in some)
             assert all(each in some for each in ranked), "a candidate was changed"
 
-        self._try(check, self.services(), st.sampled_from(LATER_S))
+        self._run_with_hypothesis(check, self.services(), st.sampled_from(LATER_S))
 
     def test__rank__capacity_0__may_be_left_out_and_nobody_else(self) -> None:
         def check(some: list[Candidate], full: set[int]) -> None:
-            mixed = [_without_capacity(each) if number in full else each for number, each in enumerate(some)]
+            mixed = [_with_zero_capacity(each) if number in full else each for number, each in enumerate(some)]
             found = Counter(each.location for each in self.make_ranking().rank(mixed, now=NOW))
             usable = Counter(each.location for each in mixed if each.report.request_capacity)
             assert usable <= found <= Counter(each.location for each in mixed)
 
-        self._try(check, self.services(), st.sets(st.integers(0, 7)))
+        self._run_with_hypothesis(check, self.services(), st.sets(st.integers(0, 7)))
 
     def test__rank__has_one_order_for_every_sequence_of_a_few(self) -> None:
         def check(some: list[Candidate]) -> None:
             ranking = self.make_ranking()
-            orders = {_locations(ranking.rank(each, now=NOW)) for each in permutations(some)}
+            orders = {_list_locations(ranking.rank(each, now=NOW)) for each in permutations(some)}
             assert len(orders) == 1, "it is not a total order"
 
-        self._try(check, self.services(max_size=PERMUTED))
+        self._run_with_hypothesis(check, self.services(max_size=PERMUTED))
 
     def test__rank__has_one_order_for_any_sequence_of_many(self) -> None:
         def check(some: list[Candidate], rng: Any) -> None:
             ranking = self.make_ranking()
-            ranked = _locations(ranking.rank(some, now=NOW))
+            ranked = _list_locations(ranking.rank(some, now=NOW))
             shuffled = list(some)
             rng.shuffle(shuffled)
-            assert _locations(ranking.rank(shuffled, now=NOW)) == ranked
+            assert _list_locations(ranking.rank(shuffled, now=NOW)) == ranked
 
-        self._try(check, self.services(max_size=20), st.randoms(use_true_random=False))
+        self._run_with_hypothesis(check, self.services(max_size=20), st.randoms(use_true_random=False))
 
     def test__rank__remembers_nothing(self) -> None:
         """The same candidates give the same order, from every object and whatever was ranked in between."""
 
         def check(some: list[Candidate], others: list[Candidate], later_s: float) -> None:
             one, other = self.make_ranking(), self.make_ranking()
-            first = _locations(one.rank(some, now=NOW))
+            first = _list_locations(one.rank(some, now=NOW))
             one.rank(others, now=NOW)
             one.rank(some, now=NOW + later_s)
-            assert _locations(one.rank(some, now=NOW)) == first
-            assert _locations(other.rank(some, now=NOW)) == first
+            assert _list_locations(one.rank(some, now=NOW)) == first
+            assert _list_locations(other.rank(some, now=NOW)) == first
 
-        self._try(check, self.services(), self.services(), st.sampled_from(LATER_S))
+        self._run_with_hypothesis(check, self.services(), self.services(), st.sampled_from(LATER_S))
 
     def test__rank__leaves_its_argument_alone(self) -> None:
         def check(some: list[Candidate]) -> None:
@@ -159,7 +159,7 @@ class RankingContract(ABC):
             # Any sequence must work, not only a list.
             self.make_ranking().rank(tuple(some), now=NOW)
 
-        self._try(check, self.services())
+        self._run_with_hypothesis(check, self.services())
 
     def test__rank__returns_what_can_be_cut_off(self) -> None:
         """The balancer takes the first candidates by slicing."""
@@ -169,12 +169,12 @@ class RankingContract(ABC):
             assert len(ranked[:1]) == min(1, len(some))
             assert len(ranked[:None]) == len(ranked) == len(some)
 
-        self._try(check, self.services())
+        self._run_with_hypothesis(check, self.services())
 
     # Every keyed ranking
 
     def test__key__within_a_host__does_not_depend_on_its_load(self) -> None:
-        ranking = self._keyed()
+        ranking = self._make_keyed_ranking_or_skip()
 
         def check(one: Candidate, other: Candidate, load: float, another_load: float) -> None:
             orders = []
@@ -185,10 +185,10 @@ class RankingContract(ABC):
             assert orders[0] == orders[1], "the load of the host decides between two candidates of the same host"
 
         loads = st.floats(0.0, 100.0)
-        self._try(check, self.candidates(), self.candidates(), loads, loads)
+        self._run_with_hypothesis(check, self.candidates(), self.candidates(), loads, loads)
 
     def test__key__stays_until_it_is_said_to_change(self) -> None:
-        ranking = self._keyed()
+        ranking = self._make_keyed_ranking_or_skip()
 
         def check(one: Candidate, load: float, share: float) -> None:
             changes_at = ranking.key_changes_at(one, now=NOW)
@@ -199,15 +199,15 @@ class RankingContract(ABC):
                 before = ranking.key(one, host_load=load, now=NOW)
                 assert ranking.key(one, host_load=load, now=then) == before
 
-        self._try(check, self.candidates(), st.floats(0.0, 100.0), st.floats(0.0, 1.0))
+        self._run_with_hypothesis(check, self.candidates(), st.floats(0.0, 100.0), st.floats(0.0, 1.0))
 
     def test__kept_order__is_that_of_sorting_anew(self) -> None:
         """Like in the balancer: only changed candidates are moved, and the others are not compared again."""
-        ranking = self._keyed()
+        ranking = self._make_keyed_ranking_or_skip()
         changes = st.one_of(self.candidates(), self.locations(), st.sampled_from(LATER_S))
 
         def check(steps: list[Candidate | Location | float]) -> None:
-            order, now, known = StandingOrder(ranking), NOW, dict[Location, Candidate]()
+            order, now, known = IncrementalOrder(ranking), NOW, dict[Location, Candidate]()
             for step in steps:
                 match step:
                     case Candidate():
@@ -218,21 +218,21 @@ class RankingContract(ABC):
                         order.update([OrderChange(step, None)], now=now)
                     case later_s:
                         now += later_s
-                order.update([OrderChange(each, known[each]) for each in order.take_due(now=now)], now=now)
-                expected = _locations(ranking.rank(list(known.values()), now=now))
+                order.update([OrderChange(each, known[each]) for each in order.pop_due_locations(now=now)], now=now)
+                expected = _list_locations(ranking.rank(list(known.values()), now=now))
                 note(f"after {step}: {expected}")
-                assert _locations(order.best(0, now=now)) == expected
-                assert _locations(order.best(1, now=now)) == expected[:1]
+                assert _list_locations(order.list_best(0, now=now)) == expected
+                assert _list_locations(order.list_best(1, now=now)) == expected[:1]
 
-        self._try(check, st.lists(changes, max_size=20))
+        self._run_with_hypothesis(check, st.lists(changes, max_size=20))
 
-    def _keyed(self) -> KeyedRanking:
+    def _make_keyed_ranking_or_skip(self) -> KeyedRanking:
         ranking = self.make_ranking()
         if not isinstance(ranking, KeyedRanking):
             raise SkipTest("this is not a KeyedRanking")
         return ranking
 
-    def _try(self, check: Callable[..., None], *strategies: st.SearchStrategy[Any]) -> None:
+    def _run_with_hypothesis(self, check: Callable[..., None], *strategies: st.SearchStrategy[Any]) -> None:
         """Run a check with hypothesis, which needs a new function for each class."""
         test = given(*strategies)(check)
         if self.settings is not None:
@@ -240,9 +240,9 @@ class RankingContract(ABC):
         test()
 
 
-def _locations(ranked: Sequence[Candidate]) -> tuple[Location, ...]:
+def _list_locations(ranked: Sequence[Candidate]) -> tuple[Location, ...]:
     return tuple(each.location for each in ranked)
 
 
-def _without_capacity(candidate: Candidate) -> Candidate:
+def _with_zero_capacity(candidate: Candidate) -> Candidate:
     return replace(candidate, report=replace(candidate.report, request_capacity=0))

@@ -40,13 +40,13 @@ from quaestor_actors.core.store import (
 
 __all__ = ["KeysContract", "StoreContract", "StoreHarness", "WatchesContract"]
 
-LONG_S = 60.0
-DEAD_LEASE = 123_456_789
+LONG_TTL_S = 60.0
+UNKNOWN_LEASE = 123_456_789
 
-DEADLINE_S = 20.0
+EVENT_TIMEOUT_S = 20.0
 """How long a case waits for an event that should come at once."""
 
-RETRY_S = 0.02
+RETRY_DELAY_S = 0.02
 
 Watch = AsyncGenerator[WatchBatch, None]
 
@@ -87,7 +87,7 @@ class StoreHarness(ABC):
 Harness = TypeVar("Harness", bound=StoreHarness)
 
 
-def case(method: Callable[[Harness], Coroutine[Any, Any, None]]) -> Callable[[Harness], None]:
+def as_test_case(method: Callable[[Harness], Coroutine[Any, Any, None]]) -> Callable[[Harness], None]:
     """Turn a coroutine method into a case that any test runner can call."""
 
     @wraps(method)
@@ -98,7 +98,7 @@ def case(method: Callable[[Harness], Coroutine[Any, Any, None]]) -> Callable[[Ha
 
 
 @contextmanager
-def raises(kind: type[BaseException]) -> Iterator[None]:
+def expect_error(kind: type[BaseException]) -> Iterator[None]:
     """Expect an error of this kind. A `StoreError` must have a message."""
     caught: BaseException | None = None
     try:
@@ -110,49 +110,51 @@ def raises(kind: type[BaseException]) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def watching(store: Store, prefix: str, *, from_revision: int) -> AsyncIterator[tuple[Watch, int]]:
+async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncIterator[tuple[Watch, int]]:
     """Watch until the block ends, after several tries if necessary. Yield the watch and its first revision."""
     watch: Any = None
 
     async def establish() -> WatchBatch:
         nonlocal watch
         watch = store.watch(prefix, from_revision=from_revision)
-        return await next_batch(watch)
+        return await read_next_batch(watch)
 
-    first = await until_answered(establish)
+    first = await retry_until_available(establish)
     assert first.events == ()
     async with aclosing(watch):
         yield watch, first.revision
 
 
-async def next_batch(watch: Watch, timeout_s: float = DEADLINE_S) -> WatchBatch:
+async def read_next_batch(watch: Watch, timeout_s: float = EVENT_TIMEOUT_S) -> WatchBatch:
     """Return the next batch."""
     async with asyncio.timeout(timeout_s):
         return await anext(watch)
 
 
-async def events_of(watch: Watch, number: int) -> list[KeyValue | Deleted]:
+async def collect_events(watch: Watch, number: int) -> list[KeyValue | Deleted]:
     """Return this number of changes, from any number of batches."""
     events: list[KeyValue | Deleted] = []
     while len(events) < number:
-        events.extend((await next_batch(watch)).events)
+        events.extend((await read_next_batch(watch)).events)
     return events
 
 
-async def until_answered(call: Callable[[], Coroutine[Any, Any, Any]], timeout_s: float = DEADLINE_S) -> Any:
+async def retry_until_available(
+    call: Callable[[], Coroutine[Any, Any, Any]], timeout_s: float = EVENT_TIMEOUT_S
+) -> Any:
     """Repeat a call until the store is available, and return the answer."""
     async with asyncio.timeout(timeout_s):
         while True:
             try:
                 return await call()
             except StoreUnavailableError:
-                await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(RETRY_DELAY_S)
 
 
 class KeysContract(StoreHarness):
     """The promises about keys and transactions; see `StoreContract`."""
 
-    @case
+    @as_test_case
     async def test__put__is_listed_with_its_revisions(self) -> None:
         async with self.open_store() as store:
             key = self.prefix + "a"
@@ -162,7 +164,7 @@ class KeysContract(StoreHarness):
             assert listing.entries == (KeyValue(key=key, value="2", create_revision=created, mod_revision=changed),)
             assert listing.revision == changed == created + 1
 
-    @case
+    @as_test_case
     async def test__put__anew_after_delete__is_created_anew(self) -> None:
         async with self.open_store() as store:
             key = self.prefix + "a"
@@ -172,7 +174,7 @@ class KeysContract(StoreHarness):
             (entry,) = (await store.range(key)).entries
             assert (entry.create_revision, entry.mod_revision) == (created, created)
 
-    @case
+    @as_test_case
     async def test__delete__of_what_is_not_there__changes_nothing(self) -> None:
         async with self.open_store() as store:
             revision = await store.put(self.prefix + "a", "1")
@@ -180,7 +182,7 @@ class KeysContract(StoreHarness):
             assert await store.delete(self.prefix + "a")
             assert (await store.range(self.prefix)).revision == revision + 1
 
-    @case
+    @as_test_case
     async def test__range__is_sorted_and_of_the_prefix_alone(self) -> None:
         async with self.open_store() as store:
             names = ["b", "a", "a/b", "a b", "ä", "z", "\U0001f41d", "\uffee"]
@@ -191,20 +193,20 @@ class KeysContract(StoreHarness):
             listing = await store.range(self.prefix + "in/")
             assert [entry.value for entry in listing.entries] == sorted(names)
 
-    @case
+    @as_test_case
     async def test__range__of_nothing__is_empty_at_the_present_revision(self) -> None:
         async with self.open_store() as store:
             revision = await store.put(self.prefix + "a", "1")
             listing = await store.range(self.prefix + "none/")
             assert (listing.revision, listing.entries) == (revision, ())
 
-    @case
+    @as_test_case
     async def test__range__of_everything__has_all_prefixes(self) -> None:
         async with self.open_store() as store:
             await store.put(self.prefix + "a", "1")
             assert self.prefix + "a" in [entry.key for entry in (await store.range("")).entries]
 
-    @case
+    @as_test_case
     async def test__text__comes_back_as_it_was(self) -> None:
         async with self.open_store() as store:
             key, value = f"{self.prefix}Gerät/☃/\U0001f41d", "line 1\nline 2\t\0ü"
@@ -214,7 +216,7 @@ class KeysContract(StoreHarness):
             await store.put(key, "")
             assert (await store.range(key)).entries[0].value == ""
 
-    @case
+    @as_test_case
     async def test__range__of_more_than_a_page__is_complete_and_of_one_revision(self) -> None:
         async with self.open_store() as store:
             keys = [f"{self.prefix}{number:05}" for number in range(self.many_keys)]
@@ -224,7 +226,7 @@ class KeysContract(StoreHarness):
             assert [entry.key for entry in listing.entries] == keys
             assert max(entry.mod_revision for entry in listing.entries) == listing.revision
 
-    @case
+    @as_test_case
     async def test__range__while_others_write__is_of_one_revision(self) -> None:
         async with self.open_store() as store:
             keys = [f"{self.prefix}{number:05}" for number in range(self.many_keys)]
@@ -249,12 +251,12 @@ class KeysContract(StoreHarness):
             writing.cancel()
             await asyncio.wait([writing])
 
-    @case
+    @as_test_case
     async def test__transaction__has_one_revision_and_one_batch(self) -> None:
         async with self.open_store() as store:
             a, b, c = (self.prefix + name for name in "abc")
             start = await store.put(a, "old")
-            async with watching(store, self.prefix, from_revision=start + 1) as (watch, _):
+            async with open_watch(store, self.prefix, from_revision=start + 1) as (watch, _):
                 operations: list[Operation] = [
                     Put(key=c, value="3"),
                     Delete(key=a),
@@ -262,7 +264,7 @@ class KeysContract(StoreHarness):
                     Delete(key=self.prefix),
                 ]
                 outcome = await store.transact(operations)
-                batch = await next_batch(watch)
+                batch = await read_next_batch(watch)
             revision = start + 1
             assert (outcome.succeeded, outcome.revision, batch.revision) == (True, revision, revision)
             assert batch.events == (
@@ -271,7 +273,7 @@ class KeysContract(StoreHarness):
                 KeyValue(key=b, value="2", create_revision=revision, mod_revision=revision),
             )
 
-    @case
+    @as_test_case
     async def test__transaction__without_effect__has_no_revision(self) -> None:
         async with self.open_store() as store:
             revision = await store.put(self.prefix + "a", "1")
@@ -280,11 +282,11 @@ class KeysContract(StoreHarness):
             outcome = await store.transact([])
             assert (outcome.succeeded, outcome.revision) == (True, revision)
 
-    @case
+    @as_test_case
     async def test__conditions__decide_alone_and_together(self) -> None:
         async with self.open_store() as store:
             key, absent, leased = (self.prefix + name for name in ("key", "absent", "leased"))
-            lease = (await store.grant(LONG_S)).lease
+            lease = (await store.grant(LONG_TTL_S)).lease
             await store.put(leased, "1", lease=lease)
             revision = await store.put(key, "1")
             true: list[Condition] = [
@@ -312,7 +314,7 @@ class KeysContract(StoreHarness):
             assert (await store.range(key)).entries[0].value == "1"
             await store.revoke(lease)
 
-    @case
+    @as_test_case
     async def test__transactions__at_the_same_time__exactly_one_wins(self) -> None:
         async with self.open_store() as one, self.open_store() as other:
             stores = [one, other] if self.shares_data else [one, one]
@@ -327,22 +329,22 @@ class KeysContract(StoreHarness):
             assert [entry.value for entry in (await one.range(key)).entries] == [str(winner) for winner in winners]
             assert len(winners) == 1
 
-    @case
+    @as_test_case
     async def test__transaction__that_is_too_large_or_contradicts_itself__is_denied(self) -> None:
         async with self.open_store() as store:
             puts = [Put(key=f"{self.prefix}{number}", value="") for number in range(MAX_OPERATIONS + 1)]
             assert (await store.transact(puts[:-1])).succeeded
-            with raises(StoreDeniedError):
+            with expect_error(StoreDeniedError):
                 await store.transact(puts)
             for second in (Put(key=puts[0].key, value="2"), Delete(key=puts[0].key)):
-                with raises(StoreDeniedError):
+                with expect_error(StoreDeniedError):
                     await store.transact([puts[0], second])
 
 
 class WatchesContract(StoreHarness):
     """The promises about watches and leases; see `StoreContract`."""
 
-    @case
+    @as_test_case
     async def test__watch__yields_the_past_and_then_the_present_in_order(self) -> None:
         async with self.open_store() as store:
             keys = [f"{self.prefix}{number}" for number in range(10)]
@@ -350,18 +352,18 @@ class WatchesContract(StoreHarness):
             for key in keys[1:5]:
                 await store.put(key, "")
             await store.put("elsewhere/" + self.prefix, "")
-            async with watching(store, self.prefix, from_revision=start + 1) as (watch, revision):
+            async with open_watch(store, self.prefix, from_revision=start + 1) as (watch, revision):
                 assert revision == start + 5
                 for key in keys[5:]:
                     await store.put(key, "")
                 await store.delete(keys[0])
-                events = await events_of(watch, 10)
+                events = await collect_events(watch, 10)
             assert [event.key for event in events] == [*keys[1:], keys[0]]
             assert isinstance(events[-1], Deleted)
             revisions = [event.mod_revision for event in events]
             assert all(before < after for before, after in pairwise(revisions))
 
-    @case
+    @as_test_case
     async def test__watch__of_a_long_past__has_batches_that_can_be_resumed_from(self) -> None:
         """The revision of a batch is that of its last change. etcd sends a long past a thousand revisions at a time."""
         number = 2_500
@@ -372,124 +374,124 @@ class WatchesContract(StoreHarness):
             seen: list[str] = []
             revision = start
             while len(seen) < number:
-                async with watching(store, self.prefix, from_revision=revision + 1) as (watch, _):
-                    batch = await next_batch(watch)
+                async with open_watch(store, self.prefix, from_revision=revision + 1) as (watch, _):
+                    batch = await read_next_batch(watch)
                 assert batch.revision == batch.events[-1].mod_revision
                 seen.extend(event.key for event in batch.events)
                 revision = batch.revision
             assert len(set(seen)) == number == len(seen)
 
-    @case
+    @as_test_case
     async def test__watch__from_the_future__is_silent_until_then(self) -> None:
         async with self.open_store() as store:
             start = await store.put(self.prefix + "a", "")
-            async with watching(store, self.prefix, from_revision=start + 3) as (watch, revision):
+            async with open_watch(store, self.prefix, from_revision=start + 3) as (watch, revision):
                 assert revision == start
                 for name in "bcd":
                     await store.put(self.prefix + name, "")
-                assert (await next_batch(watch)).revision == start + 3
+                assert (await read_next_batch(watch)).revision == start + 3
 
-    @case
+    @as_test_case
     async def test__watches__are_independent(self) -> None:
         async with self.open_store() as store:
             start = await store.put(self.prefix, "")
-            async with watching(store, self.prefix + "a", from_revision=start) as (slow, _):
-                async with watching(store, self.prefix + "a", from_revision=start) as (closed, _):
+            async with open_watch(store, self.prefix + "a", from_revision=start) as (slow, _):
+                async with open_watch(store, self.prefix + "a", from_revision=start) as (closed, _):
                     await store.put(self.prefix + "a", "1")
-                    await next_batch(closed)
+                    await read_next_batch(closed)
                 await store.put(self.prefix + "a", "2")
-                events = await events_of(slow, 2)
+                events = await collect_events(slow, 2)
             assert [event.value for event in events if isinstance(event, KeyValue)] == ["1", "2"]
 
-    @case
+    @as_test_case
     async def test__watch__of_a_cancelled_task__ends_with_it(self) -> None:
         async with self.open_store() as store:
             revision = (await store.range(self.prefix)).revision
-            async with watching(store, self.prefix, from_revision=revision + 1) as (watch, _):
-                waiting = asyncio.create_task(next_batch(watch))
+            async with open_watch(store, self.prefix, from_revision=revision + 1) as (watch, _):
+                waiting = asyncio.create_task(read_next_batch(watch))
                 await asyncio.wait([waiting], timeout=0.01)
                 waiting.cancel()
-                with raises(asyncio.CancelledError):
+                with expect_error(asyncio.CancelledError):
                     await waiting
-                with raises(StopAsyncIteration):
+                with expect_error(StopAsyncIteration):
                     await anext(watch)
 
-    @case
+    @as_test_case
     async def test__watch__of_what_is_compacted__says_so(self) -> None:
         async with self.open_store() as store:
             start = await store.put(self.prefix, "1")
             for value in "234":
                 last = await store.put(self.prefix, value)
             await self.compact(store, last)
-            with raises(CompactedError):
-                await self._first_changes(store, start)
-            async with watching(store, self.prefix, from_revision=last + 1) as (watch, _):
+            with expect_error(CompactedError):
+                await self._await_first_changes(store, start)
+            async with open_watch(store, self.prefix, from_revision=last + 1) as (watch, _):
                 await store.put(self.prefix, "5")
-                assert (await next_batch(watch)).revision == last + 1
+                assert (await read_next_batch(watch)).revision == last + 1
             assert (await store.range(self.prefix)).entries[0].value == "5"
 
-    @case
+    @as_test_case
     async def test__lease__that_is_revoked__takes_its_keys_at_one_revision(self) -> None:
         async with self.open_store() as store:
-            lease = (await store.grant(LONG_S)).lease
+            lease = (await store.grant(LONG_TTL_S)).lease
             keys = [f"{self.prefix}{number}" for number in range(3)]
             for key in keys:
                 await store.put(key, "", lease=lease)
             kept = self.prefix + "kept"
             await store.put(kept, "", lease=lease)
             revision = await store.put(kept, "no lease any more")
-            async with watching(store, self.prefix, from_revision=revision + 1) as (watch, _):
+            async with open_watch(store, self.prefix, from_revision=revision + 1) as (watch, _):
                 await store.revoke(lease)
-                batch = await next_batch(watch)
+                batch = await read_next_batch(watch)
             assert {event.key for event in batch.events} == set(keys)
             assert {(type(event), event.mod_revision) for event in batch.events} == {(Deleted, revision + 1)}
             assert [entry.key for entry in (await store.range(self.prefix)).entries] == [kept]
 
-    @case
+    @as_test_case
     async def test__lease__that_ends__is_seen_by_a_watch(self) -> None:
         async with self.open_store() as store:
             lease = await store.grant(self.shortest_ttl_s)
             revision = await store.put(self.prefix, "", lease=lease.lease)
             assert (await store.range(self.prefix)).entries[0].lease == lease.lease
-            async with watching(store, self.prefix, from_revision=revision + 1) as (watch, _):
-                batch = await next_batch(watch)
+            async with open_watch(store, self.prefix, from_revision=revision + 1) as (watch, _):
+                batch = await read_next_batch(watch)
             assert batch.events == (Deleted(key=self.prefix, mod_revision=revision + 1),)
-            with raises(LeaseNotFoundError):
+            with expect_error(LeaseNotFoundError):
                 await store.keep_alive(lease.lease)
 
-    @case
+    @as_test_case
     async def test__lease__that_is_kept_alive__lasts(self) -> None:
         async with self.open_store() as store:
             kept, other = await store.grant(self.shortest_ttl_s), await store.grant(self.shortest_ttl_s)
             await store.put(self.prefix + "kept", "", lease=kept.lease)
             revision = await store.put(self.prefix + "other", "", lease=other.lease)
-            async with watching(store, self.prefix + "other", from_revision=revision + 1) as (watch, _):
-                ended = asyncio.create_task(next_batch(watch))
+            async with open_watch(store, self.prefix + "other", from_revision=revision + 1) as (watch, _):
+                ended = asyncio.create_task(read_next_batch(watch))
                 while not ended.done():
                     assert await store.keep_alive(kept.lease) == kept.ttl_s
                     await asyncio.wait([ended], timeout=self.shortest_ttl_s / 10)
             assert [entry.key for entry in (await store.range(self.prefix)).entries] == [self.prefix + "kept"]
             await store.revoke(kept.lease)
 
-    @case
+    @as_test_case
     async def test__lease__says_how_long_it_lasts(self) -> None:
         async with self.open_store() as store:
-            granted = await store.grant(LONG_S)
-            assert granted.ttl_s >= LONG_S
+            granted = await store.grant(LONG_TTL_S)
+            assert granted.ttl_s >= LONG_TTL_S
             state = await store.lease_state(granted.lease)
             assert (state.lease, state.ttl_s) == (granted.lease, granted.ttl_s)
-            assert LONG_S - DEADLINE_S < state.remaining_s <= state.ttl_s
+            assert LONG_TTL_S - EVENT_TIMEOUT_S < state.remaining_s <= state.ttl_s
             fraction = await store.grant(0.3)
             assert fraction.ttl_s >= 0.3
             assert fraction.lease not in {NO_LEASE, granted.lease}
 
-    @case
+    @as_test_case
     async def test__lease__that_is_no_more__fails_whatever_needs_it(self) -> None:
         async with self.open_store() as store:
-            revoked = (await store.grant(LONG_S)).lease
+            revoked = (await store.grant(LONG_TTL_S)).lease
             await store.revoke(revoked)
             revision = (await store.range(self.prefix)).revision
-            for lease in (revoked, DEAD_LEASE):
+            for lease in (revoked, UNKNOWN_LEASE):
                 leased = Put(key=self.prefix + "a", value="", lease=lease)
                 for call in (
                     store.put(leased.key, "", lease=lease),
@@ -498,32 +500,32 @@ class WatchesContract(StoreHarness):
                     store.lease_state(lease),
                     store.revoke(lease),
                 ):
-                    with raises(LeaseNotFoundError):
+                    with expect_error(LeaseNotFoundError):
                         await call
                 unmet = HasRevision(key=self.prefix, mod_revision=1)
                 assert not (await store.transact([leased], conditions=[unmet])).succeeded
             listing = await store.range(self.prefix)
             assert (listing.revision, listing.entries) == (revision, ())
 
-    @case
+    @as_test_case
     async def test__close__ends_watches_and_everything(self) -> None:
         async with self.open_store() as store:
             assert store.address
             revision = (await store.range(self.prefix)).revision
-            async with watching(store, self.prefix, from_revision=revision + 1) as (watch, _):
-                waiting = asyncio.create_task(next_batch(watch))
+            async with open_watch(store, self.prefix, from_revision=revision + 1) as (watch, _):
+                waiting = asyncio.create_task(read_next_batch(watch))
                 await asyncio.wait([waiting], timeout=0.01)
                 await store.close()
-                with raises(StoreUnavailableError):
+                with expect_error(StoreUnavailableError):
                     await waiting
-            with raises(StoreUnavailableError):
+            with expect_error(StoreUnavailableError):
                 await store.put(self.prefix, "")
             await store.close()
 
-    async def _first_changes(self, store: Store, revision: int) -> None:
+    async def _await_first_changes(self, store: Store, revision: int) -> None:
         """Watch until the first changes. A store may report compaction before or after it confirms the watch."""
-        async with watching(store, self.prefix, from_revision=revision) as (watch, _):
-            await next_batch(watch)
+        async with open_watch(store, self.prefix, from_revision=revision) as (watch, _):
+            await read_next_batch(watch)
 
 
 class StoreContract(KeysContract, WatchesContract):

@@ -20,11 +20,11 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import convention
 from quaestor_actors.transport.transport import SealedTCPTransport
 
-ANSWER_PERIOD = timedelta(seconds=10)
+ADMIN_ANSWER_TIMEOUT = timedelta(seconds=10)
 """How long the administrator may take to answer on a busy machine."""
 
-LOOK_PERIOD = timedelta(seconds=2)
-"""After this time a process whose connections are all closed without an answer gives up."""
+ADMIN_POLL_INTERVAL = timedelta(seconds=2)
+"""The time after which a process gives up if all its connections were closed without an answer."""
 
 
 class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # Thespian has no type information
@@ -33,12 +33,12 @@ class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # 
     transportType = SealedTCPTransport  # noqa: N815 - Thespian's name
 
 
-class TurnedAwayError(NotRunningError):
+class ConnectionRejectedError(NotRunningError):
     """An actor system has closed a connection without an answer: it has another cookie, or is just ending."""
 
 
 class AttachedBase(SealedTCPBase):
-    """The same for a process that talks to a running system, and never starts one."""
+    """The system base for a process that talks to a running actor system, and never starts one."""
 
     def __init__(self, system: Any) -> None:
         """Attach, or raise NotRunningError and leave nothing open."""
@@ -49,30 +49,30 @@ class AttachedBase(SealedTCPBase):
             raise
 
     def _startAdmin(self, *_: Any) -> None:  # noqa: N802 - Thespian's name
-        """Refuse. Stock starts a system wherever none answers."""
+        """Raise NotRunningError. Stock Thespian starts a system wherever none answers."""
         raise NotRunningError("the cluster's actor system has ended")
 
     def _verifyAdminRunning(self) -> bool:  # noqa: N802 - Thespian's name
         """Return True when the administrator answers; give up when it does not, or refuses this process."""
         sending = self._tx_to_admin(QueryExists())
-        for _ in range(ANSWER_PERIOD // LOOK_PERIOD):
-            answer = getattr(self._run_transport(LOOK_PERIOD), "message", None)
+        for _ in range(ADMIN_ANSWER_TIMEOUT // ADMIN_POLL_INTERVAL):
+            answer = getattr(self._run_transport(ADMIN_POLL_INTERVAL), "message", None)
             if isinstance(answer, QueryAck) and not answer.inShutdown:
                 return True
             if answer is not None or sending.failed or self.transport.is_turned_away:
                 break
-            if not self.transport.owes(self.adminAddr):
+            if not self.transport.has_pending_message(self.adminAddr):
                 # The administrator may have ended before it answered. Then the next question fails.
                 sending = self._tx_to_admin(QueryExists())
         if self.transport.is_turned_away:
-            raise TurnedAwayError(
+            raise ConnectionRejectedError(
                 "the cluster's actor system closes the connection without an answer, as it does for another cookie: "
                 f"restore the cookie file, or {COOKIE_VARIABLE}, with which it was started; or run `quaestor down`"
             )
         raise NotRunningError("the cluster's actor system does not answer")
 
 
-def _capabilities(admin_port: int) -> dict[str, Any]:
+def _build_capabilities(admin_port: int) -> dict[str, Any]:
     return {"Admin Port": admin_port, "Process Startup Method": "fork"}
 
 
@@ -87,10 +87,10 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
     Raises:
         OperationError: it did not start.
     """
-    capabilities = _capabilities(admin_port)
+    capabilities = _build_capabilities(admin_port)
     if peers:
         convention.install()
-        capabilities |= convention.capabilities_of(peers=peers, start=uuid.uuid4().hex, host=host)
+        capabilities |= convention.build_capabilities(peers=peers, start_id=uuid.uuid4().hex, host=host)
     try:
         base = SealedTCPBase(SimpleNamespace(capabilities=capabilities))
     except InvalidActorAddress as error:
@@ -104,19 +104,19 @@ def attach(admin_port: int) -> ActorSystem:
     Raises:
         NotRunningError: no system runs on this port, or it has another cookie.
     """
-    capabilities = _capabilities(admin_port)
+    capabilities = _build_capabilities(admin_port)
     base = AttachedBase(SimpleNamespace(capabilities=capabilities))
     return ActorSystem(systemBase=base, capabilities=capabilities, transientUnique=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadyFds:
-    """Some of the watched descriptors are readable."""
+    """The result of `receive` when some of the watched descriptors are readable."""
 
     fds: tuple[int, ...]
 
 
-class Connection:
+class ActorSystemConnection:
     """This process's own endpoint of an actor system. For one thread.
 
     It can sleep on messages and file descriptors at once.
@@ -127,9 +127,9 @@ class Connection:
         self._base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
 
     def send(self, address: ActorAddress, message: object) -> None:
-        """Send a message; return when it was delivered, or after `thespian_patches.PATIENCE` while it is under way.
+        """Send a message; return when it was delivered, or after `thespian_patches.OPERATION_TIMEOUT` at the latest.
 
-        An actor that hangs gets the message when it goes on. `receive` sends what is under way while it waits.
+        An actor that hangs gets the message when it continues. `receive` sends pending messages while it waits.
 
         Raises:
             NotRunningError: the actor at the address has ended.
@@ -139,8 +139,8 @@ class Connection:
         except ActorSystemException as error:
             raise NotRunningError(f"the actor at {format_address(address)} has ended") from error
 
-    def begin_to_send(self, address: ActorAddress, message: object) -> Callable[[], bool]:
-        """Begin to send a message; `receive` goes on with it while it waits.
+    def start_send(self, address: ActorAddress, message: object) -> Callable[[], bool]:
+        """Start sending a message; `receive` continues the transmission while it waits.
 
         Returns:
             A function that returns True when it is certain that the actor has ended, and did not get the message.
@@ -148,16 +148,16 @@ class Connection:
         track = self._base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
         return lambda: track.failure == SendStatus.DeadTarget
 
-    def begin_to_ask_admin(self) -> None:
-        """Begin to ask the administrator whether it works; `receive` goes on with it while it waits."""
+    def start_admin_ping(self) -> None:
+        """Start sending a ping to the administrator; `receive` continues the transmission while it waits."""
         self._base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
 
     @property
-    def awaits_admin(self) -> bool:
+    def is_admin_send_pending(self) -> bool:
         """Whether a message to the administrator is still under way."""
-        return bool(self._base.transport.owes(self._base.adminAddr))
+        return bool(self._base.transport.has_pending_message(self._base.adminAddr))
 
-    def create(self, actor_class: type) -> ActorAddress:
+    def create_actor(self, actor_class: type) -> ActorAddress:
         """Create an actor directly below the administrator.
 
         Raises:
@@ -173,15 +173,15 @@ class Connection:
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         self._base.transport.set_watch(list(watch_fds))
         try:
-            return self._next(deadline)
+            return self._receive_next(deadline)
         finally:
             # Otherwise the descriptors would wake Thespian's own exchanges, such as a shutdown.
             self._base.transport.set_watch([])
 
-    def _next(self, deadline: float | None) -> Any:
+    def _receive_next(self, deadline: float | None) -> Any:
         while True:
-            left = None if deadline is None else timedelta(seconds=max(0.0, deadline - time.monotonic()))
-            envelope = self._base._run_transport(left)  # noqa: SLF001 - see above
+            remaining = None if deadline is None else timedelta(seconds=max(0.0, deadline - time.monotonic()))
+            envelope = self._base._run_transport(remaining)  # noqa: SLF001 - see above
             if isinstance(envelope, ReceiveEnvelope):
                 message = envelope.message
                 if isinstance(message, WatchMessage):
@@ -195,15 +195,15 @@ class Connection:
         """Send a message and return the first answer that matches, or None when the time is over."""
         deadline = time.monotonic() + timeout_s
         self.send(address, message)
-        while (left := deadline - time.monotonic()) > 0:
-            answer = self.receive(left)
+        while (remaining := deadline - time.monotonic()) > 0:
+            answer = self.receive(remaining)
             if answer is not None and match(answer):
                 return answer
         return None
 
     @staticmethod
-    def address_of(text: str) -> ActorAddress:
-        """Return the address that `format_address` wrote."""
+    def parse_address(text: str) -> ActorAddress:
+        """Parse an address that `format_address` wrote."""
         return SealedTCPTransport.getAddressFromString(text)
 
     def close(self) -> None:

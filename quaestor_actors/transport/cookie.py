@@ -12,11 +12,11 @@ from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, is_torn, 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.secret_file import UNCHECKED, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
 __all__ = ["COOKIE_BYTES", "is_torn", "load_cookie", "load_or_create_cookie"]
 
-_NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+_NO_SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 def load_or_create_cookie(path: Path) -> bytes:
@@ -35,9 +35,9 @@ def load_or_create_cookie(path: Path) -> bytes:
     created = os.urandom(COOKIE_BYTES)
     try:
         while not _is_complete(path):
-            _replace_torn(path, created)
+            _replace_incomplete_file(path, created)
     except OSError as error:
-        if error.errno in _NO_SPACE:
+        if error.errno in _NO_SPACE_ERRNOS:
             return created
         raise OperationError(f"cannot write the cluster's cookie {path}: {error.strerror}") from error
     return load_cookie(path)
@@ -46,20 +46,20 @@ def load_or_create_cookie(path: Path) -> bytes:
 def _is_complete(path: Path) -> bool:
     """Return whether the path holds a complete cookie, or something else that the user must correct."""
     try:
-        return not is_torn(load_secret(path, UNCHECKED)) or path.is_symlink()
+        return not is_torn(load_secret(path, UNCHECKED_RULES)) or path.is_symlink()
     except FileNotFoundError:
         return path.is_symlink()
     except OSError:
         return True
 
 
-def _replace_torn(path: Path, cookie: bytes) -> None:
+def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
     """Replace an incomplete or missing file, unless another process has just done so."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     with os.fdopen(descriptor, "rb") as torn:
         # Another process may have replaced the file while this one waited for the lock.
         fcntl.flock(torn, fcntl.LOCK_EX)
-        if is_torn(torn.read()) and _is_at(torn, path):
+        if is_torn(torn.read()) and _is_file_at_path(torn, path):
             try:
                 write_atomically(path, cookie, is_synced=True)
             except OSError:
@@ -67,7 +67,7 @@ def _replace_torn(path: Path, cookie: bytes) -> None:
                 raise
 
 
-def _is_at(file: IO[bytes], path: Path) -> bool:
+def _is_file_at_path(file: IO[bytes], path: Path) -> bool:
     try:
         return os.path.samestat(os.fstat(file.fileno()), path.lstat())
     except FileNotFoundError:
@@ -81,11 +81,11 @@ def load_cookie(path: Path) -> bytes:
         OperationError: the cookie is missing, or cannot be used; the message names the file and the remedy.
     """
     if (digits := os.environ.pop(COOKIE_VARIABLE, None)) is not None:
-        return _from_digits(digits)
+        return _parse_hex_cookie(digits)
     return read_cookie(path, remedy="stop the cluster and delete it")
 
 
-def _from_digits(digits: str) -> bytes:
+def _parse_hex_cookie(digits: str) -> bytes:
     try:
         cookie = bytes.fromhex(digits)
     except ValueError:

@@ -7,13 +7,13 @@ import os
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_with_launcher, die_with_parent
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.output.output_file import open_own_output
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.transport.settings import Settings
+from quaestor_actors.transport.settings import NetworkSettings
 
 
-def set_up(settings: Settings, *, is_admin: bool) -> None:
+def set_up_process(settings: NetworkSettings, *, is_admin: bool) -> None:
     """Prepare this process to be an actor, or else the administrator."""
     # The child does not need the parent's descriptors: endpoints, pidfds, locked files. An inherited listening socket
     # would keep its port taken after its owner's death.
@@ -27,22 +27,22 @@ def set_up(settings: Settings, *, is_admin: bool) -> None:
         os._exit(1)
     if settings.log_path is not None:
         # No process below may hold on to the terminal of the launcher.
-        _redirect(0, os.open(os.devnull, os.O_RDONLY))
+        _redirect_descriptor(0, os.open(os.devnull, os.O_RDONLY))
         output = open_own_output(settings.log_path)
         os.dup2(output, 1)
-        _redirect(2, output)
+        _redirect_descriptor(2, output)
     if settings.pid_path is not None:
         _write_pid(settings.pid_path)
 
 
 def _write_pid(path: Path) -> None:
     try:
-        write_atomically(path, f"{os.getpid()} {start_ticks(os.getpid())}")
+        write_atomically(path, f"{os.getpid()} {read_start_ticks(os.getpid())}")
     except OSError as error:
         # Only the successor of a killed launcher needs the file; members without supervisors would be worse.
         logging.getLogger("transport").warning("cannot write %s: %s", path, error.strerror or error)
 
 
-def _redirect(target: int, descriptor: int) -> None:
+def _redirect_descriptor(target: int, descriptor: int) -> None:
     os.dup2(descriptor, target)
     os.close(descriptor)

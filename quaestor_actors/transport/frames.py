@@ -1,10 +1,10 @@
-"""Sealed frames in a TCP stream: a decimal length, `>`, and so many bytes. Anything else is refused at once."""
+"""Sealed frames in a TCP stream: a decimal length, `>`, and that many bytes. Anything else is refused at once."""
 
 from __future__ import annotations
 
 MAX_FRAME_BYTES = 4 * 1024 * 1024
 MAX_LENGTH_DIGITS = 7
-_MARK = ord(">")
+_LENGTH_SEPARATOR = ord(">")
 
 
 class MalformedFrameError(Exception):
@@ -35,7 +35,7 @@ class FrameBuffer:
         self._header = bytearray()
         self._body = bytearray()
         self._size: int | None = None
-        self._extra = b""
+        self._trailing_bytes = b""
 
     def addMore(self, data: bytes) -> None:  # noqa: N802 - Thespian's name
         """Append the next bytes of the stream.
@@ -44,16 +44,16 @@ class FrameBuffer:
             MalformedFrameError: they cannot belong to a frame.
         """
         if self._size is None:
-            data = self._take_header(data)
+            data = self._consume_header(data)
         if self._size is None:
             return
         missing = self._size - len(self._body)
         self._body += data[:missing]
-        self._extra += data[missing:]
+        self._trailing_bytes += data[missing:]
 
-    def _take_header(self, data: bytes) -> bytes:
+    def _consume_header(self, data: bytes) -> bytes:
         for position, byte in enumerate(data):
-            if byte == _MARK:
+            if byte == _LENGTH_SEPARATOR:
                 self._finish_header()
                 return data[position + 1 :]
             if not 0x30 <= byte <= 0x39 or len(self._header) >= MAX_LENGTH_DIGITS:  # noqa: PLR2004 - '0' to '9'
@@ -81,8 +81,8 @@ class FrameBuffer:
 
     def removeExtra(self) -> None:  # noqa: N802 - Thespian's name
         """Discard the bytes behind the frame."""
-        self._extra = b""
+        self._trailing_bytes = b""
 
     def completed(self) -> tuple[bytes, bytes] | None:
         """Return the sealed frame and the bytes behind it; None while the frame is not complete."""
-        return (bytes(self._body), self._extra) if self.isDone() else None
+        return (bytes(self._body), self._trailing_bytes) if self.isDone() else None

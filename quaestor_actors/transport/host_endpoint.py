@@ -1,4 +1,4 @@
-"""How this host takes part in its cluster: address, ports and cookie of its actors, alone or beside other hosts."""
+"""How this host takes part in its cluster: address, ports and cookie of its actors, alone or with other hosts."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from quaestor_actors.transport.cookie import load_cookie, load_or_create_cookie
 from quaestor_actors.transport.settings import LOOPBACK, Interface
 from quaestor_actors.util import ports, running_code
 
-HOST_CLOCK_SKEW_S = 10.0
+MAX_HOST_CLOCK_SKEW_S = 10.0
 """How far the clocks of two hosts may be apart. NTP keeps them within milliseconds.
 
 An attacker can replay a recorded frame only to an endpoint on the same address and port that has started since, and
 only within this time.
 """
 
-COOKIE_NAME = "cookie"
+COOKIE_FILE_NAME = "cookie"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,18 +35,18 @@ class HostEndpoint:
     """The host's name, also if it is the only host; empty if the configuration names no hosts."""
     interface: Interface = field(default_factory=Interface)
     admin_port: int | None = None
-    """None: any free port."""
+    """The administrator's port; None: any free port."""
     peers: tuple[str, ...] = ()
     """The administrators of the other hosts, each as `host:port`."""
     cookie_file: str | None = None
-    """None: the cookie is in the environment, or, if this is the only host, in a file that it creates itself."""
+    """The cookie's path; None: the cookie is in the environment, or in a file that a single host creates itself."""
 
     @property
-    def makes_cookie(self) -> bool:
+    def creates_cookie(self) -> bool:
         """Whether this host creates the cookie itself, in a file of the cluster's runtime directory."""
         return not self.peers and COOKIE_VARIABLE not in os.environ
 
-    def cookie(self, directory: Path) -> bytes:
+    def obtain_cookie(self, directory: Path) -> bytes:
         """Return the cookie. A cookie that other hosts must have, too, is never created here.
 
         Args:
@@ -56,22 +56,24 @@ class HostEndpoint:
             OperationError: the cookie is missing, or cannot be used.
         """
         if not self.peers:
-            return load_or_create_cookie(directory / COOKIE_NAME)
+            return load_or_create_cookie(directory / COOKIE_FILE_NAME)
         if self.cookie_file is None and COOKIE_VARIABLE not in os.environ:
             raise OperationError(
                 "several hosts need a cookie that is the same on all of them: name its file in cookieFile, or set "
                 f"{COOKIE_VARIABLE}"
             )
-        return load_cookie(Path(self.cookie_file or directory / COOKIE_NAME))
+        return load_cookie(Path(self.cookie_file or directory / COOKIE_FILE_NAME))
 
-    def record(self, admin_port: int, root_address: str, *, configuration: str | None, logs: Path) -> SystemRecord:
+    def build_system_record(
+        self, admin_port: int, root_address: str, *, configuration: str | None, logs: Path
+    ) -> SystemRecord:
         """Return the record by which commands on this machine reach the actor system, and find its files.
 
         Args:
             admin_port: the administrator's port.
             root_address: the root actor's address.
             configuration: the leading configuration file, if there is one.
-            logs: the folder of the cluster's logs.
+            logs: the directory of the cluster's logs.
         """
         return SystemRecord(
             admin_port=admin_port,
@@ -82,16 +84,16 @@ class HostEndpoint:
             host=self.name,
             configured_as=self.configured_as,
             logs=str(logs.absolute()),
-            code=running_code.describe(),
+            code=running_code.get_running_installation(),
         )
 
-    def port(self) -> int:
+    def choose_admin_port(self) -> int:
         """Return a port for the administrator of the next actor system."""
         return self.admin_port or ports.free_port(self.interface.address)
 
 
-def endpoint_of(spec: ClusterSpec) -> HostEndpoint:
-    """Return the endpoint of the host that runs this specification, in the present environment.
+def build_host_endpoint(spec: ClusterSpec) -> HostEndpoint:
+    """Return the endpoint of the host that runs this specification, in the current environment.
 
     Raises:
         OperationError: the cluster has several hosts, and the specification does not name this one.
@@ -104,14 +106,16 @@ def endpoint_of(spec: ClusterSpec) -> HostEndpoint:
     return HostEndpoint(
         name=own.name,
         configured_as=own.name,
-        interface=Interface(address=own.address, networks=_networks(spec, own), clock_skew_s=HOST_CLOCK_SKEW_S),
+        interface=Interface(
+            address=own.address, networks=_list_allowed_networks(spec, own), clock_skew_s=MAX_HOST_CLOCK_SKEW_S
+        ),
         admin_port=own.admin_port,
         peers=tuple(f"{host.address}:{host.admin_port}" for host in spec.hosts if host is not own),
         cookie_file=None if COOKIE_VARIABLE in os.environ else spec.cookie_file,
     )
 
 
-def _networks(spec: ClusterSpec, own: HostSpec) -> tuple[IPv4Network | IPv6Network, ...]:
+def _list_allowed_networks(spec: ClusterSpec, own: HostSpec) -> tuple[IPv4Network | IPv6Network, ...]:
     texts = [*(host.address for host in spec.hosts), *spec.allowed_networks]
     if IPv4Address(own.address).is_loopback:
         # A machine uses this address when it connects to any of its loopback addresses.

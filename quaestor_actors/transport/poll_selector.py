@@ -31,7 +31,7 @@ class DefaultSelector:
         self._events: dict[int, int] = {}
 
     def register(self, descriptor: int, event: int) -> None:
-        """Wait also for this descriptor to become readable, or writable."""
+        """Add a descriptor to wait for until it is readable, or writable."""
         self._poll.register(descriptor, select.POLLIN if event == EVENT_READ else select.POLLOUT)
         self._events[descriptor] = event
 
@@ -41,7 +41,7 @@ class DefaultSelector:
         Raises:
             OSError: one of the descriptors is closed.
         """
-        # Rounded up: a moment too early there would be nothing to do yet.
+        # Rounded up: if the call returned a moment too early, there would be nothing to do yet.
         found = self._poll.poll(None if timeout_s is None else max(0, math.ceil(timeout_s * 1000)))
         if any(events & select.POLLNVAL for _, events in found):
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))

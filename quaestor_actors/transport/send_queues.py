@@ -16,13 +16,13 @@ class SendQueues:
     def __init__(self) -> None:
         """Begin without messages."""
         self._queues: dict[Any, OrderedDict[Any, None]] = {}
-        """By target; the inner dictionaries are ordered sets, oldest first."""
+        """The queue of each target. The inner dictionaries are ordered sets, oldest first."""
         self._targets: dict[Any, Any] = {}
         """The target of each message when it came: the transport changes the target of messages to dead actors."""
 
     def add(self, intent: Any) -> bool:
         """Append a message to the queue of its target; return True if it is the first: then send it now."""
-        target = self._targets[intent] = _target(intent.targetAddr)
+        target = self._targets[intent] = _get_target_key(intent.targetAddr)
         queue = self._queues.setdefault(target, OrderedDict())
         queue[intent] = None
         return len(queue) == 1
@@ -38,18 +38,18 @@ class SendQueues:
             return None
         return next(iter(queue)) if was_first else None
 
-    def has_any(self, address: Any) -> bool:
+    def has_pending(self, address: Any) -> bool:
         """Return whether a message to this target is unfinished."""
-        return _target(address) in self._queues
+        return _get_target_key(address) in self._queues
 
-    def waiting_for(self, address: Any) -> list[Any]:
-        """Return the messages to one target that wait for the first one."""
-        return list(self._queues.get(_target(address), ()))[1:]
+    def list_waiting_for_target(self, address: Any) -> list[Any]:
+        """Return the messages to one target that wait behind the first of its queue."""
+        return list(self._queues.get(_get_target_key(address), ()))[1:]
 
-    def waiting(self) -> list[Any]:
+    def list_waiting(self) -> list[Any]:
         """Return all messages that wait for the first one of their queue."""
         return [intent for queue in self._queues.values() if len(queue) > 1 for intent in list(queue)[1:]]
 
 
-def _target(address: Any) -> Any:
+def _get_target_key(address: Any) -> Any:
     return address.addressDetails.sockname

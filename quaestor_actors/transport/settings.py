@@ -25,13 +25,13 @@ class Interface:
 
     address: str = LOOPBACK
     networks: tuple[IPv4Network | IPv6Network, ...] = ()
-    """Empty: every network may connect."""
+    """The networks that may connect; empty: every network."""
     clock_skew_s: float = CLOCK_SKEW_S
     """How far the clocks of different hosts may be apart."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class NetworkSettings:
     """The arguments of `configure`."""
 
     cookie: bytes
@@ -39,12 +39,12 @@ class Settings:
     log_path: Path | None
     pid_path: Path | None
     launcher_pid: int | None
-    """The administrator ends with this process; None: it outlives its launcher."""
+    """The process with which the administrator exits; None: it outlives its launcher."""
     sign_in: Callable[[], bool] | None
     interface: Interface
 
 
-_settings: Settings | None = None
+_settings: NetworkSettings | None = None
 
 
 def configure(
@@ -64,12 +64,12 @@ def configure(
         title: How ps names the processes of the actor system, in front of what each of them is.
         log_path: The file for the actor system's standard output and error; None leaves both alone.
         pid_path: The file to which the administrator writes its pid and start time.
-        outlives_launcher: Whether the actor system runs on when this process is killed.
+        outlives_launcher: Whether the actor system keeps running when this process is killed.
         sign_in: The administrator calls this in its own process, and ends if it returns False.
         interface: Where endpoints listen; None: on the loopback interface alone.
     """
     global _settings  # noqa: PLW0603 - see the module's docstring
-    _settings = Settings(
+    _settings = NetworkSettings(
         cookie=cookie,
         title=title,
         log_path=log_path,
@@ -78,16 +78,16 @@ def configure(
         sign_in=sign_in,
         interface=interface or Interface(),
     )
-    # Thespian reads this variable before it looks at the routes to find "its" address.
+    # Thespian reads this variable before it inspects the routes to find "its" address.
     os.environ["THESPIAN_BASE_IPADDR"] = _settings.interface.address
-    # By default, Thespian's own log is a file of a fixed name in a folder that every user can write.
+    # By default, Thespian's own log is a file of a fixed name in a directory that every user can write.
     if log_path is None:
         thesplog_control(logging.ERROR, False, 0)  # noqa: FBT003 - Thespian's signature
     else:
         os.environ["THESPLOG_FILE"] = str(log_path.with_name("thespian.log"))
 
 
-def current() -> Settings:
+def get_settings() -> NetworkSettings:
     """Return the settings.
 
     Raises:

@@ -17,40 +17,40 @@ from thespian.system import logdirector, multiprocCommon, systemBase, systemComm
 from thespian.system.messages.multiproc import EndpointConnected
 from thespian.system.transport import IPBase, ReceiveEnvelope, TCPTransport, TransmitIntent, asyncTransportBase
 
-from quaestor_actors.adapters.machine.call_stack import with_room
+from quaestor_actors.adapters.machine.call_stack import with_large_stack_chunk
 from quaestor_actors.transport import poll_selector, settings
 from quaestor_actors.transport.frames import FrameBuffer
 
-PATIENCE = timedelta(seconds=3)
+OPERATION_TIMEOUT = timedelta(seconds=3)
 """How long an administrator may take to start, to create an actor, and to shut down, and any actor to accept a message.
 
 It takes milliseconds.
 """
 
-UNFINISHED_PERIOD = timedelta(seconds=5)
+FRAME_TIMEOUT = timedelta(seconds=5)
 """How long a frame may take to arrive."""
 
-LAST_MESSAGES_PERIOD = timedelta(seconds=60)
+SHUTDOWN_DRAIN_TIMEOUT = timedelta(seconds=60)
 """How long an actor that ends waits until its last messages are accepted. Its parent kills it if that is too long."""
 
 MAX_TARGETS = 500
-"""An endpoint sends to at most this many actors at the same time."""
+"""The maximum number of actors to which an endpoint sends at the same time."""
 
-_AT_ONCE = timedelta(microseconds=1)
+_MIN_DELAY = timedelta(microseconds=1)
 
 
-def apply() -> None:
+def apply_patches() -> None:
     """Patch Thespian. Call it once in a process, before the first endpoint opens."""
     _patch_connections()
     _patch_retries()
     _patch_administrator()
-    _patch_waiting()
+    _patch_timeouts()
     # Thespian formats every message for its log each time that it sends or receives one, although the log is off.
-    ReceiveEnvelope.identify = TransmitIntent.identify = _identify
+    ReceiveEnvelope.identify = TransmitIntent.identify = _identify_message
     # Users look in ps for the project's name, and for what a process does.
-    multiprocCommon.setProcName = logdirector.setProcName = _set_title
+    multiprocCommon.setProcName = logdirector.setProcName = _set_process_title
     # Everything that an actor does happens below this call.
-    multiprocCommon.MultiProcManager.run = with_room(multiprocCommon.MultiProcManager.run)
+    multiprocCommon.MultiProcManager.run = with_large_stack_chunk(multiprocCommon.MultiProcManager.run)
 
 
 def _patch_connections() -> None:
@@ -61,7 +61,7 @@ def _patch_connections() -> None:
     # A burst of foreign connections must not fill the queue in which actors wait to be accepted.
     TCPTransport.LISTEN_DEPTH = 1024
     # Stock allows seven minutes, in which any process could hold connections open.
-    TCPTransport.MAX_INCOMING_SOCKET_PERIOD = UNFINISHED_PERIOD
+    TCPTransport.MAX_INCOMING_SOCKET_PERIOD = FRAME_TIMEOUT
     # Stock creates a selector for each message, which costs more than the message.
     TCPTransport.selectors = poll_selector
     # `send_queues` sends one message at a time to each target, so this limits targets. With the 20 of the stock, 20
@@ -77,11 +77,11 @@ def _patch_retries() -> None:
     def delay(self: Any, current_time: float | None = None) -> timedelta:
         # Stock takes "no time left" for "nothing to wait for", and sleeps until something else happens. If a process
         # stands still while an intent becomes due, the intent is left lying.
-        return max(_AT_ONCE, stock_delay(self, current_time))
+        return max(_MIN_DELAY, stock_delay(self, current_time))
 
     def time_to_retry(self: Any, socketAvail: bool = False) -> bool:  # noqa: ARG001, FBT001, FBT002, N803 - Thespian's signature
         # Stock takes an intent for due whenever there is an idle connection to its target. An intent that waits for its
-        # acknowledgement on another connection then finds nothing to read, and does not look again for 34 ms.
+        # acknowledgement on another connection then finds nothing to read, and does not check again for 34 ms.
         return stock_time_to_retry(self, False)  # noqa: FBT003 - likewise
 
     TransmitIntent.delay = delay
@@ -91,28 +91,28 @@ def _patch_retries() -> None:
 def _patch_administrator() -> None:
     # Stock starts a process that writes the log of all others. Here each process writes its own, and the administrator
     # writes the few records that Thespian's code sends from a new actor.
-    multiprocCommon._startLogger = _do_without_logger  # noqa: SLF001 - no public way
-    multiprocCommon.MultiProcAdmin.h_LogRecord = _log_record
-    multiprocCommon.MultiProcAdmin._cleanupAdmin = _finish  # noqa: SLF001 - likewise
+    multiprocCommon._startLogger = _continue_without_logger  # noqa: SLF001 - no public way
+    multiprocCommon.MultiProcAdmin.h_LogRecord = _handle_log_record
+    multiprocCommon.MultiProcAdmin._cleanupAdmin = _finish_admin_cleanup  # noqa: SLF001 - likewise
 
 
-def _patch_waiting() -> None:
+def _patch_timeouts() -> None:
     # Stock waits up to a minute, in which the launcher would ignore signals.
-    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = PATIENCE
-    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = PATIENCE
-    systemBase.MAX_TELL_PERIOD = PATIENCE
+    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = OPERATION_TIMEOUT
+    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = OPERATION_TIMEOUT
+    systemBase.MAX_TELL_PERIOD = OPERATION_TIMEOUT
     # Stock ends an actor after seven seconds, whether its last messages are accepted or not.
-    systemCommon.MAX_SHUTDOWN_DRAIN_PERIOD = LAST_MESSAGES_PERIOD
+    systemCommon.MAX_SHUTDOWN_DRAIN_PERIOD = SHUTDOWN_DRAIN_TIMEOUT
 
 
-def _identify(self: Any) -> str:
+def _identify_message(self: Any) -> str:
     return f"{type(self).__name__}({type(self.message).__name__})"
 
 
-def _do_without_logger(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
-    """Take the steps that follow in stock when the logger has connected."""
+def _continue_without_logger(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
+    """Take the steps that stock Thespian takes once its logger process has connected."""
     # Only the administrator needs this module here, and has it since its fork. A command would load it for nothing.
-    from quaestor_actors.actors.outside import log_to_stderr  # noqa: PLC0415
+    from quaestor_actors.actors.environment import log_to_stderr  # noqa: PLC0415
 
     log_to_stderr("warning")
     # Actors get this address with the others.
@@ -122,15 +122,15 @@ def _do_without_logger(_transport_class: Any, transport: Any, admin: Any, *_othe
     admin._activate()  # noqa: SLF001 - no public way
 
 
-def _log_record(_admin: Any, envelope: Any) -> bool:
+def _handle_log_record(_admin: Any, envelope: Any) -> bool:
     record = envelope.message
     logging.getLogger(record.name).handle(record)
     return True
 
 
-def _finish(_admin: Any, finish: Callable[[], None]) -> None:
+def _finish_admin_cleanup(_admin: Any, finish: Callable[[], None]) -> None:
     finish()
 
 
-def _set_title(name: str, _address: ActorAddress) -> None:
-    setproctitle(f"{settings.current().title}: {'actor system' if name == 'MultiProcAdmin' else name}")
+def _set_process_title(name: str, _address: ActorAddress) -> None:
+    setproctitle(f"{settings.get_settings().title}: {'actor system' if name == 'MultiProcAdmin' else name}")

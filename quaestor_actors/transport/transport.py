@@ -25,52 +25,56 @@ from quaestor_actors.transport import forked_process, settings, thespian_patches
 from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, to_wire
 from quaestor_actors.transport.sealing import (
     TAG_BYTES,
-    Kind,
+    FrameKind,
     LateFrameError,
-    Opened,
+    OpenedFrame,
     RejectedFrameError,
     Sealer,
 )
 from quaestor_actors.transport.send_queues import SendQueues
 
-MAX_UNFINISHED = 64
+MAX_UNFINISHED_CONNECTIONS = 64
 """The limit of connections that have not delivered a complete frame. Beyond it, the oldest is closed."""
 
-OTHER_HOST_PERIOD = timedelta(seconds=3)
-"""How long a message to another host may take, and block later ones. On this host Thespian's five minutes count.
+REMOTE_SEND_TIMEOUT = timedelta(seconds=3)
+"""How long a message to another host may take, and block later ones. On this host Thespian's five minutes apply.
 
-The sender waits for an answer, and no longer than that. A host that was silent for so long is lost.
+The sender waits for an answer, and no longer than that. A host that is silent for that long is lost.
 """
 
-COMPLAINT_PERIOD_S = 1.0
+REJECTION_LOG_INTERVAL_S = 1.0
 
-MAX_VERSIONS = 1000
-"""An endpoint remembers the versions of so many others. All the rest get messages of version 1."""
+MAX_PEER_VERSIONS = 1000
+"""The number of other endpoints whose versions an endpoint remembers. All the rest get messages of version 1."""
 
-FIRST_RETRY_PERIOD = timedelta(milliseconds=10)
-"""Before the first retry. Two peers that connect to each other at the same moment may both close their connections.
+FIRST_RETRY_DELAY = timedelta(milliseconds=10)
+"""The delay before the first retry.
 
-All later messages to the same target wait, too.
+Two peers that connect to each other at the same moment may both close their connections. All later messages to the same
+target wait, too.
 """
 
-RETRY_PERIOD = timedelta(milliseconds=250)
-"""Twice that before the second retry, three times that before the third, and so on.
+RETRY_DELAY_STEP = timedelta(milliseconds=250)
+"""The unit of the later delays: twice this before the second retry, three times before the third, and so on.
 
 Stock gives up after 21 retries. So a peer that closes every connection, as in a flood of foreign ones, is tried for a
 minute.
 """
 
-_NAME_END = b" "
+_NAME_SEPARATOR = b" "
 
 _IP_BIND_ADDRESS_NO_PORT = 24
-"""Of ip(7); Python names it from 3.12 on. The kernel then chooses the port at `connect`, as for an unbound socket."""
+"""A socket option of ip(7) that makes the kernel choose the port at `connect`, as for an unbound socket.
+
+Python names it from 3.12 on.
+"""
 
 log = logging.getLogger("transport")
 
-thespian_patches.apply()
+thespian_patches.apply_patches()
 
 
-def _name_of(address: ActorAddress) -> bytes:
+def _format_endpoint_name(address: ActorAddress) -> bytes:
     """Return the name of an endpoint, with which frames for it are authenticated."""
     host, port = address.addressDetails.sockname[:2]
     return f"{host}:{port}".encode()
@@ -81,23 +85,23 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
 
     def __init__(self, kind: Any, *args: Any) -> None:
         """Open an endpoint, in the process that will use it. The arguments are Thespian's."""
-        own = settings.current()
+        own = settings.get_settings()
         if isinstance(kind, stock.TCPEndpoint):
-            forked_process.set_up(own, is_admin=kind.args[1] is not None)
+            forked_process.set_up_process(own, is_admin=kind.args[1] is not None)
         self._sealer = Sealer(own.cookie, clock_skew_s=own.interface.clock_skew_s)
-        self._networks = own.interface.networks
+        self._allowed_networks = own.interface.networks
         self._own_host = own.interface.address
-        self._complained_at = 0.0
-        self._versions: dict[bytes, int] = {}
+        self._rejection_logged_at = 0.0
+        self._peer_versions: dict[bytes, int] = {}
         """The newest version that other endpoints understand, by their names; the latest senders are last."""
         self._queues = SendQueues()
         self._next_intents: deque[Any] = deque()
         """Messages that have just become the first of their queues."""
         self.is_turned_away = False
-        """A peer closed a connection without an answer, as it does with a message that another cookie has sealed."""
+        """Whether a peer closed a connection without an answer, as it does if another cookie sealed the message."""
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
-        self._name = _name_of(self.myAddress)
+        self._name = _format_endpoint_name(self.myAddress)
 
     def external_transport_clone(self) -> SealedTCPTransport:
         """Return another endpoint of this process. Stock would return one of the stock class."""
@@ -123,37 +127,39 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
 
     def serializer(self, intent: Any) -> bytes:
         """Return a message as it goes on the wire: pickled, sealed for its destination, framed."""
-        is_for_other_host = bool(self._networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_host
-        if is_for_other_host and intent._quitTime.view().remaining() > OTHER_HOST_PERIOD:  # noqa: SLF001 - no public way
-            intent._quitTime = ExpirationTimer(OTHER_HOST_PERIOD)  # noqa: SLF001 - likewise
+        is_for_other_host = (
+            bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_host
+        )
+        if is_for_other_host and intent._quitTime.view().remaining() > REMOTE_SEND_TIMEOUT:  # noqa: SLF001 - no public way
+            intent._quitTime = ExpirationTimer(REMOTE_SEND_TIMEOUT)  # noqa: SLF001 - likewise
         # The sender's name comes first: a receiver that cannot unpickle the rest can still answer.
-        target = _name_of(intent.targetAddr)
-        version = self._versions.get(target, wire.UNHEARD)
-        payload = self._name + _NAME_END + wire.dumps((self.myAddress, intent.message), version)
-        return to_wire(self._sealer.seal(Kind.DATA, payload, target))
+        target = _format_endpoint_name(intent.targetAddr)
+        version = self._peer_versions.get(target, wire.UNKNOWN_VERSION)
+        payload = self._name + _NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message), version)
+        return to_wire(self._sealer.seal(FrameKind.DATA, payload, target))
 
     # Receiving
 
     def _acceptNewIncoming(self) -> None:  # noqa: N802 - Thespian's name
         unfinished = self._incomingSockets
-        while len(unfinished) >= MAX_UNFINISHED:
+        while len(unfinished) >= MAX_UNFINISHED_CONNECTIONS:
             oldest = min(unfinished, key=lambda fileno: unfinished[fileno]._expires._time_to_quit)  # noqa: SLF001 - no public way
             unfinished.pop(oldest).close()
         known = set(unfinished)
         super()._acceptNewIncoming()
         for fileno in set(unfinished) - known:
             if not self._is_allowed(unfinished[fileno].socket):
-                self._complain(unfinished[fileno].socket, RejectedFrameError("its network is not allowed"))
+                self._log_rejected_frame(unfinished[fileno].socket, RejectedFrameError("its network is not allowed"))
                 unfinished.pop(fileno).close()
 
     def _is_allowed(self, connection: Any) -> bool:
-        if not self._networks:
+        if not self._allowed_networks:
             return True
         try:
             peer = ip_address(connection.getpeername()[0])
         except OSError:
             return False
-        return any(peer in network for network in self._networks)
+        return any(peer in network for network in self._allowed_networks)
 
     def _handlePossibleIncoming(self, incoming: Any, fileno: int, *args: Any, **kwargs: Any) -> Any:  # noqa: N802 - Thespian's name
         if fileno == -1 and incoming._expires.view().expired():  # noqa: SLF001 - no public way
@@ -165,7 +171,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         if not incoming.receivedAllData():
             return incoming
         frame, extra = incoming.data
-        sender = self._take(incoming.socket, frame, has_exclusive_flag=has_exclusive_flag)
+        sender = self._receive_frame(incoming.socket, frame, has_exclusive_flag=has_exclusive_flag)
         if sender is None:
             incoming.close()
             return None
@@ -175,7 +181,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             try:
                 following.addData(extra)
             except MalformedFrameError as error:
-                self._complain(incoming.socket, error)
+                self._log_rejected_frame(incoming.socket, error)
                 incoming.close()
                 return None
             return self._addedDataToIncoming(following, skipFinish, has_exclusive_flag)
@@ -183,45 +189,45 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             self._finishIncoming(incoming, sender)
         return None
 
-    def _take(self, connection: Any, frame: bytes, *, has_exclusive_flag: bool) -> ActorAddress | None:
+    def _receive_frame(self, connection: Any, frame: bytes, *, has_exclusive_flag: bool) -> ActorAddress | None:
         """Open, answer and deliver one message; return its sender, or None if the frame was refused."""
         try:
             opened = self._sealer.open(frame, self._name)
-            if opened.kind is not Kind.DATA:
+            if opened.kind is not FrameKind.DATA:
                 raise RejectedFrameError("it is an acknowledgement, and not a message")  # noqa: TRY301 - one way out
-            return self._deliver(connection, opened, has_exclusive_flag=has_exclusive_flag)
+            return self._deliver_message(connection, opened, has_exclusive_flag=has_exclusive_flag)
         except LateFrameError as error:
-            self._refuse_late(connection, error)
+            self._refuse_late_frame(connection, error)
         except RejectedFrameError as error:
-            self._complain(connection, error)
+            self._log_rejected_frame(connection, error)
         return None
 
-    def _deliver(self, connection: Any, opened: Opened, *, has_exclusive_flag: bool) -> ActorAddress:
-        name, _, pickled = opened.payload.partition(_NAME_END)
+    def _deliver_message(self, connection: Any, opened: OpenedFrame, *, has_exclusive_flag: bool) -> ActorAddress:
+        name, _, pickled = opened.payload.partition(_NAME_SEPARATOR)
         try:
-            sender, message, version = _unpickled(pickled)
+            sender, message, version = _unpickle_message(pickled)
         except RejectedFrameError:
-            self._answer(connection, self._sealer.answer(Kind.NAK, opened, name))
+            self._send_answer(connection, self._sealer.seal_answer(FrameKind.NAK, opened, name))
             raise
         self._remember_version(name, version)
-        self._answer(connection, self._sealer.answer(Kind.ACK, opened, name))
-        if not opened.is_repeated:
+        self._send_answer(connection, self._sealer.seal_answer(FrameKind.ACK, opened, name))
+        if not opened.is_duplicate:
             self._processReceivedEnvelope(ReceiveEnvelope(sender, message), has_exclusive_flag=has_exclusive_flag)
         return sender
 
     def _remember_version(self, name: bytes, version: int) -> None:
-        self._versions.pop(name, None)
-        self._versions[name] = version
-        if len(self._versions) > MAX_VERSIONS:
-            del self._versions[next(iter(self._versions))]
+        self._peer_versions.pop(name, None)
+        self._peer_versions[name] = version
+        if len(self._peer_versions) > MAX_PEER_VERSIONS:
+            del self._peer_versions[next(iter(self._peer_versions))]
 
-    def _refuse_late(self, connection: Any, late: LateFrameError) -> None:
+    def _refuse_late_frame(self, connection: Any, late: LateFrameError) -> None:
         """Ask the sender of a message that is not fresh by this clock to seal and send it again by this clock."""
-        name, _, _ = late.payload.partition(_NAME_END)
+        name, _, _ = late.payload.partition(_NAME_SEPARATOR)
         log.info("a message from %s is not fresh by this clock: asked for it again", name.decode(errors="replace"))
-        self._answer(connection, self._sealer.refuse(late, name))
+        self._send_answer(connection, self._sealer.seal_late_answer(late, name))
 
-    def _answer(self, connection: Any, frame: bytes) -> None:
+    def _send_answer(self, connection: Any, frame: bytes) -> None:
         """Send an answer to the sender of a message."""
         try:
             connection.send(to_wire(frame))
@@ -229,12 +235,12 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             # The sender has left, or never reads. It will send the message again, and get the answer to a repetition.
             log.info("cannot answer the sender of a message: %s", error)
 
-    def _complain(self, connection: Any, error: Exception) -> None:
+    def _log_rejected_frame(self, connection: Any, error: Exception) -> None:
         """Log a refused frame, at most once a second and without its content."""
         now = time.monotonic()
-        if now < self._complained_at + COMPLAINT_PERIOD_S:
+        if now < self._rejection_logged_at + REJECTION_LOG_INTERVAL_S:
             return
-        self._complained_at = now
+        self._rejection_logged_at = now
         try:
             peer = connection.getpeername()
         except OSError:
@@ -249,7 +255,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         The kernel would choose by its routes, and a machine may have several addresses.
         """
         made = super().new_socket(make, *args, **kwargs)
-        if make is socket.socket and self._networks:
+        if make is socket.socket and self._allowed_networks:
             # If the machine has lost its address, the connection fails or is refused like any other.
             with suppress(OSError):
                 made.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
@@ -268,9 +274,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             # The run loop must wake up by then.
             self.run_time = intent.expiration()
 
-    def owes(self, address: ActorAddress) -> bool:
+    def has_pending_message(self, address: ActorAddress) -> bool:
         """Return whether a message to an actor is still under way."""
-        return self._queues.has_any(address)
+        return self._queues.has_pending(address)
 
     def _send_next(self, _result: Any, finished: Any) -> None:
         """Begin to send the message that waited for a finished one."""
@@ -288,7 +294,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def _update_runtime(self, longest: Any) -> None:
         """Give up messages that have waited for too long, and make the run loop wake up for the next one."""
         super()._update_runtime(longest)
-        for intent in self._queues.waiting():
+        for intent in self._queues.list_waiting():
             if intent.expired():
                 intent.tx_done(SendStatus.Failed)
             elif intent.expiration() < self.run_time:
@@ -296,7 +302,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
 
     def deadAddress(self, addressManager: Any, childAddr: Any) -> None:  # noqa: N802, N803 - Thespian's names
         """Give up all messages to an actor that has ended: another actor may get its port."""
-        self._finished_intents += [(intent, SendStatus.DeadTarget) for intent in self._queues.waiting_for(childAddr)]
+        self._finished_intents += [
+            (intent, SendStatus.DeadTarget) for intent in self._queues.list_waiting_for_target(childAddr)
+        ]
         super().deadAddress(addressManager, childAddr)
 
     def _check_XMIT_4_done(self, intent: Any, received: bytes) -> bool:  # noqa: N802 - Thespian's name
@@ -308,33 +316,33 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             frame, intent.extraRead = intent.ackbuf.completed()
             opened = self._open_answer(intent, frame)
         except (MalformedFrameError, RejectedFrameError) as error:
-            self._complain(intent.socket, error)
+            self._log_rejected_frame(intent.socket, error)
             intent.extraRead = b""
             return bool(self._finishIntent(intent, SendStatus.Failed))
         if opened is None:
             rest, intent.extraRead = intent.extraRead, b""
             intent.ackbuf = FrameBuffer()
             return self._check_XMIT_4_done(intent, rest)
-        if opened.kind is Kind.LATE and opened.payload == intent.serMsg[-TAG_BYTES:]:
-            self._sealer.learn(opened, _name_of(intent.targetAddr))
+        if opened.kind is FrameKind.LATE and opened.payload == intent.serMsg[-TAG_BYTES:]:
+            self._sealer.learn_clock_offset(opened, _format_endpoint_name(intent.targetAddr))
             intent.serMsg = self.serializer(intent)
             intent.stage = self._XMITStepRetry
             return bool(self._nextTransmitStep(intent))
-        genuine = opened.kind is Kind.ACK and opened.payload == intent.serMsg[-TAG_BYTES:]
+        genuine = opened.kind is FrameKind.ACK and opened.payload == intent.serMsg[-TAG_BYTES:]
         intent.result = SendStatus.Sent if genuine else SendStatus.BadPacket
         intent.stage = self._XMITStepFinishCleanup
         return bool(self._nextTransmitStep(intent))
 
-    def _open_answer(self, intent: Any, frame: bytes) -> Opened | None:
+    def _open_answer(self, intent: Any, frame: bytes) -> OpenedFrame | None:
         """Return the answer to a message; None: the frame was the peer's own message, which is delivered."""
         try:
-            opened = self._sealer.open(frame, self._name, awaited=intent.serMsg[-TAG_BYTES:])
+            opened = self._sealer.open(frame, self._name, awaited_tag=intent.serMsg[-TAG_BYTES:])
         except LateFrameError as error:
-            self._refuse_late(intent.socket, error)
+            self._refuse_late_frame(intent.socket, error)
             return None
-        if opened.kind is not Kind.DATA:
+        if opened.kind is not FrameKind.DATA:
             return opened
-        self._deliver(intent.socket, opened, has_exclusive_flag=True)
+        self._deliver_message(intent.socket, opened, has_exclusive_flag=True)
         return None
 
     def _nextTransmitStep(self, intent: Any) -> Any:  # noqa: N802 - Thespian's name
@@ -351,11 +359,11 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         if hasattr(intent, "ackbuf"):
             # The peer has accepted the connection, and closed it in place of an answer.
             intent.is_turned_away = True
-        retry_soon(intent)
+        shorten_retry_delay(intent)
         return super()._next_XMIT_6(intent)
 
 
-def _unpickled(payload: bytes) -> tuple[ActorAddress, Any, int]:
+def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
     """Return the sender of a genuine frame, its message, and the newest version that the sender understands.
 
     This is the only place that unpickles, and it gets nothing but opened frames.
@@ -372,14 +380,14 @@ def _unpickled(payload: bytes) -> tuple[ActorAddress, Any, int]:
     return sender, message, version
 
 
-def retry_soon(intent: Any) -> None:
-    """Make an intent that waits for its next attempt wait for the periods of this module, and for nothing else.
+def shorten_retry_delay(intent: Any) -> None:
+    """Make an intent's next attempt wait for the retry delays of this module, and for nothing else.
 
     A peer that dies between the connection and the message leaves a connection that is reset, not refused. Stock waits
-    35 s before it looks again, and the sender waits with it. The next connection clears this up: it is refused if the
+    35 s before it checks again, and the sender waits with it. The next connection clears this up: it is refused if the
     peer is dead, and works if not.
     """
-    intent.transmit_retry_period = RETRY_PERIOD if intent._attempts else FIRST_RETRY_PERIOD  # noqa: SLF001 - no public way
+    intent.transmit_retry_period = RETRY_DELAY_STEP if intent._attempts else FIRST_RETRY_DELAY  # noqa: SLF001 - no public way
     if hasattr(intent, "_pauseUntil"):
-        # With two times set, the run loop would clear one, and look at the other for ever.
+        # With two times set, the run loop would clear one, and poll the other for ever.
         del intent._pauseUntil  # noqa: SLF001 - no public way

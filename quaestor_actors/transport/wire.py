@@ -15,17 +15,17 @@ from posixpath import basename
 from types import FunctionType
 from typing import Any
 
-from quaestor_actors.core.crossing import NEWEST, OLDEST
+from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION, OLDEST_PROTOCOL_VERSION
 
-PACKAGE = "quaestor_actors."
+PACKAGE_PREFIX = "quaestor_actors."
 
-CLASSES = {
-    "Action": ("core.changes.plan:Action", "core.plan"),
+WIRE_CLASSES = {
+    "Action": ("core.changes.plan:PlanAction", "core.plan"),
     "ActorView": ("actors.messages.view:ActorView", "actors.view"),
     "AgentView": ("actors.messages.view:AgentView", "actors.view"),
-    "Answer": ("actors.messages.user_actor:Answer", "actors.user_actor_messages"),
+    "Answer": ("actors.messages.user_actor:ActorAnswer", "actors.user_actor_messages"),
     "ApplyChanges": ("core.spec:ApplyChanges", ""),
-    "Command": ("actors.messages.agent:Command", "actors.agent_messages"),
+    "Command": ("actors.messages.agent:MemberCommand", "actors.agent_messages"),
     "CommandReply": ("actors.messages.operator:CommandReply", "actors.root_messages"),
     "CommandRequest": ("actors.messages.operator:CommandRequest", "actors.root_messages"),
     "ConfigurationReply": ("actors.messages.configuration:ConfigurationReply", ""),
@@ -39,18 +39,18 @@ CLASSES = {
     "EventsRequest": ("actors.messages.records:EventsRequest", "actors.records_messages"),
     "FailedChange": ("core.spec:FailedChange", ""),
     "FindActor": ("actors.messages.user_actor:FindActor", "actors.user_actor_messages"),
-    "FindHere": ("actors.messages.user_actor:FindHere", "actors.user_actor_messages"),
+    "FindHere": ("actors.messages.user_actor:FindActorOnThisHost", "actors.user_actor_messages"),
     "HostView": ("actors.messages.view:HostView", "actors.view"),
     "HostsReply": ("actors.messages.hosts:HostsReply", "actors.hosts_messages"),
     "HostsRequest": ("actors.messages.hosts:HostsRequest", "actors.hosts_messages"),
     "JobView": ("actors.messages.view:JobView", ""),
     "LeaderView": ("actors.messages.observer:LeaderView", ""),
-    "Letter": ("actors.messages.user_actor:Letter", "actors.user_actor_messages"),
+    "Letter": ("actors.messages.user_actor:ActorEnvelope", "actors.user_actor_messages"),
     "LoadView": ("actors.messages.view:LoadView", "actors.view"),
     "LoadsReply": ("actors.messages.loads:LoadsReply", "actors.root_messages"),
     "LoadsRequest": ("actors.messages.loads:LoadsRequest", "actors.root_messages"),
-    "Located": ("actors.messages.user_actor:Located", "actors.user_actor_messages"),
-    "Measurement": ("actors.messages.observer:Measurement", ""),
+    "Located": ("actors.messages.user_actor:FindActorReply", "actors.user_actor_messages"),
+    "Measurement": ("actors.messages.observer:HostMeasurement", ""),
     "MemberOutput": ("actors.messages.records:MemberOutput", "actors.records_messages"),
     "MemberView": ("actors.messages.view:MemberView", "actors.view"),
     "ObservationReply": ("actors.messages.observer:ObservationReply", ""),
@@ -62,10 +62,10 @@ CLASSES = {
     "OutputReply": ("actors.messages.records:OutputReply", "actors.records_messages"),
     "OutputRequest": ("actors.messages.records:OutputRequest", "actors.records_messages"),
     "PlaceView": ("actors.messages.view:PlaceView", "actors.view"),
-    "Plan": ("core.changes.plan:Plan", "core.plan"),
+    "Plan": ("core.changes.plan:ChangePlan", "core.plan"),
     "PlanReply": ("actors.messages.operator:PlanReply", "actors.root_messages"),
     "PlanRequest": ("actors.messages.operator:PlanRequest", "actors.root_messages"),
-    "Refused": ("actors.messages.user_actor:Refused", "actors.user_actor_messages"),
+    "Refused": ("actors.messages.user_actor:ActorMessageRefused", "actors.user_actor_messages"),
     "RejectionView": ("actors.messages.view:RejectionView", ""),
     "RegistrationView": ("actors.messages.view:RegistrationView", "actors.view"),
     "RegistryReply": ("actors.messages.operator:RegistryReply", "actors.root_messages"),
@@ -73,41 +73,43 @@ CLASSES = {
     "RegistryView": ("actors.messages.view:RegistryView", "actors.view"),
     "ReloadReply": ("actors.messages.operator:ReloadReply", "actors.root_messages"),
     "ReloadRequest": ("actors.messages.operator:ReloadRequest", "actors.root_messages"),
-    "Run": ("core.job.record:Run", ""),
+    "Run": ("core.job.record:JobRun", ""),
     "ScaleReply": ("actors.messages.operator:ScaleReply", "actors.root_messages"),
     "ScaleRequest": ("actors.messages.operator:ScaleRequest", "actors.root_messages"),
-    "Standing": ("core.hosts.finding:ActorStanding", "core.finding"),
+    "Standing": ("core.hosts.finding:ActorAvailability", "core.finding"),
     "StatusReply": ("actors.messages.status:StatusReply", "actors.status_messages"),
     "StatusRequest": ("actors.messages.status:StatusRequest", "actors.status_messages"),
-    "Step": ("actors.messages.launcher:Step", ""),
-    "Surroundings": ("actors.messages.observer:Surroundings", ""),
+    "Step": ("actors.messages.launcher:ConfigurationAction", ""),
+    "Surroundings": ("actors.messages.observer:HostFacts", ""),
     "TreeView": ("actors.messages.view:TreeView", "actors.view"),
-    "Trouble": ("core.hosts.finding:Trouble", "core.finding"),
+    "Trouble": ("core.hosts.finding:ActorProblem", "core.finding"),
     "Unscalable": ("core.changes.scaling:Unscalable", "core.scaling"),
     "UsageReply": ("actors.messages.observer:UsageReply", ""),
     "UsageRequest": ("actors.messages.observer:UsageRequest", ""),
     "XdsClientView": ("actors.messages.view:XdsClientView", ""),
     "XdsClientsReply": ("actors.messages.operator:XdsClientsReply", ""),
     "XdsClientsRequest": ("actors.messages.operator:XdsClientsRequest", ""),
-    "restored": ("core.crossing:restored", "core.crossing"),
+    "restored": ("core.wire_message:rebuild_message", "core.crossing"),
 }
-"""For the name of each class: its present place, and the module in which version 1 had it under this name, if it did.
+"""Each class's current import path, and its module in version 1 (empty: it had none), by the class's wire name.
 
 When a class is moved or renamed, only the first column changes.
 """
 
-_NAMES = {PACKAGE + place: name for name, (place, _) in CLASSES.items()}
-_VERSION_1 = {f"{PACKAGE}{module}:{name}": name for name, (_, module) in CLASSES.items() if module}
-_NEWER: frozenset[str | None] = frozenset(name for name, (_, module) in CLASSES.items() if not module)
+_WIRE_NAMES_BY_PATH = {PACKAGE_PREFIX + place: name for name, (place, _) in WIRE_CLASSES.items()}
+_WIRE_NAMES_BY_V1_PATH = {
+    f"{PACKAGE_PREFIX}{module}:{name}": name for name, (_, module) in WIRE_CLASSES.items() if module
+}
+_CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module) in WIRE_CLASSES.items() if not module)
 """Classes that version 1 does not have."""
 
-_TEXTS_IN_VERSION_1 = frozenset({f"{PACKAGE}core.live_entry:Standing"})
+_V1_ENUMS_READ_AS_TEXT = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
 """Enumerations of version 1, which sent their members where the message has a text."""
 
-UNHEARD = 0
+UNKNOWN_VERSION = 0
 """The version of a receiver that has sent nothing yet. It gets the names of version 1, and every part."""
 
-_END = pickle.STOP[0]
+_V1_LAST_BYTE = pickle.STOP[0]
 """The last byte of a message of version 1. Later messages end with the newest version that the sender understands."""
 
 
@@ -116,18 +118,18 @@ def dumps(message: Any, version: int) -> bytes:
 
     Args:
         message: any object that can be pickled.
-        version: the newest version that the receiver is known to understand, or `UNHEARD`.
+        version: the newest version that the receiver is known to understand, or `UNKNOWN_VERSION`.
     """
     file = BytesIO()
     _Pickler(file, version).dump(message)
     # Version 1 ignores bytes after the end of the pickle.
-    file.write(bytes([NEWEST]))
+    file.write(bytes([NEWEST_PROTOCOL_VERSION]))
     return file.getvalue()
 
 
 def loads(payload: bytes) -> tuple[Any, int]:
     """Return a message, and the newest version that its sender understands. Call it only for a genuine frame."""
-    return _Unpickler(BytesIO(payload)).load(), OLDEST if payload[-1] == _END else payload[-1]
+    return _Unpickler(BytesIO(payload)).load(), OLDEST_PROTOCOL_VERSION if payload[-1] == _V1_LAST_BYTE else payload[-1]
 
 
 class _Pickler(pickle.Pickler):
@@ -143,50 +145,50 @@ class _Pickler(pickle.Pickler):
 
     def reducer_override(self, part: Any) -> Any:
         kind: type = type(part)
-        name = None if self._version > 1 else _name_of(kind)
-        if name in _NEWER and isinstance(part, Enum):
+        name = None if self._version > 1 else _find_wire_name(kind)
+        if name in _CLASSES_NOT_IN_V1 and isinstance(part, Enum):
             return basename, (f"{name}/{part.value}",)
-        if name in _NEWER and self._version != UNHEARD:
+        if name in _CLASSES_NOT_IN_V1 and self._version != UNKNOWN_VERSION:
             # The part belongs to a field that version 1 ignores. For an unknown class it would refuse the message.
             return type(None), ()
-        name = _name_of(part) if isinstance(part, type | FunctionType) else None
+        name = _find_wire_name(part) if isinstance(part, type | FunctionType) else None
         if name is None:
             return NotImplemented
-        return pkgutil.resolve_name, (name if self._version > 1 else _place_in_version_1(name),)
+        return pkgutil.resolve_name, (name if self._version > 1 else _find_v1_path(name),)
 
 
 class _Unpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> Any:
         if (module, name) == ("pkgutil", "resolve_name"):
-            return _named
+            return _resolve_class
         if (module, name) == ("posixpath", "basename"):
-            return _member_named
+            return _resolve_enum_member
         place = f"{module}:{name}"
-        if place in _TEXTS_IN_VERSION_1:
+        if place in _V1_ENUMS_READ_AS_TEXT:
             return str
-        return _named(place) if place in _VERSION_1 else super().find_class(module, name)
+        return _resolve_class(place) if place in _WIRE_NAMES_BY_V1_PATH else super().find_class(module, name)
 
 
 @cache
-def _name_of(kind: type | FunctionType) -> str | None:
-    return _NAMES.get(f"{kind.__module__}:{kind.__qualname__}")
+def _find_wire_name(kind: type | FunctionType) -> str | None:
+    return _WIRE_NAMES_BY_PATH.get(f"{kind.__module__}:{kind.__qualname__}")
 
 
 @cache
-def _named(name: str) -> Any:
-    """Return the class with this short name, or with this place in version 1."""
-    known = CLASSES.get(_VERSION_1.get(name, name))
+def _resolve_class(name: str) -> Any:
+    """Return the class with this wire name, or with this import path in version 1."""
+    known = WIRE_CLASSES.get(_WIRE_NAMES_BY_V1_PATH.get(name, name))
     if known is None:
         raise pickle.UnpicklingError(f"no class travels as {name}")
-    return pkgutil.resolve_name(PACKAGE + known[0])
+    return pkgutil.resolve_name(PACKAGE_PREFIX + known[0])
 
 
-def _member_named(text: str) -> Enum:
+def _resolve_enum_member(text: str) -> Enum:
     """Return the member of an enumeration, as in `Step/apply`."""
     kind, _, value = text.partition("/")
-    member: Enum = _named(kind)(value)
+    member: Enum = _resolve_class(kind)(value)
     return member
 
 
-def _place_in_version_1(name: str) -> str:
-    return name if name in _NEWER else f"{PACKAGE}{CLASSES[name][1]}:{name}"
+def _find_v1_path(name: str) -> str:
+    return name if name in _CLASSES_NOT_IN_V1 else f"{PACKAGE_PREFIX}{WIRE_CLASSES[name][1]}:{name}"

@@ -1,8 +1,8 @@
-"""Calls on a user's paths and names, with a limit on the wait for them.
+"""Makes calls on a user's paths and names with a timeout.
 
 A dead file server or name service blocks its callers for hours, and no signal interrupts them. So a process that serves
-many agents makes each such call on another thread. If the call is late, the caller gets an `UnresponsiveError` and goes
-on. The call goes on, too, and until it returns, further calls on its subject and below it fail at once.
+many agents makes each such call on another thread. If the call is late, the caller gets an `UnresponsiveError` and
+continues. The call keeps running, and until it returns, further calls on its subject and below it fail at once.
 
 Calls on the root file system are made directly. Nothing works without that one, and on a busy machine each change of
 threads costs milliseconds.
@@ -22,21 +22,21 @@ from queue import SimpleQueue
 from typing import Any, Final, Generic, TypeVar, cast
 
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.mounts import is_on_root_disk, is_remote, remote_mounts
+from quaestor_actors.util.mounts import is_on_root_disk, is_remote, list_remote_mount_ids
 
-PATIENCE_S: Final = 1.0
-"""How long a caller waits. Each timeout of the last `_RECENT_S` halves it, down to `_LEAST_SHARE` of it."""
-_RECENT_S: Final = 10.0
-_LEAST_SHARE: Final = 0.02
-_SLOW_SHARE: Final = 0.1
-"""A call to a file server that takes this share of the patience counts as a timeout, too."""
-_LAST_CHANCE_S: Final = 0.005
-"""For a thread that sleeps only because the caller had the interpreter's lock."""
-KEPT_S: Final = 30.0
-"""How long the outcome of a late call waits for the next equal call. So a slow file system still works."""
-_REVIEW_S: Final = 1.0
+CALL_TIMEOUT_S: Final = 1.0
+"""The seconds a caller waits. Each timeout in the last `_TIMEOUT_WINDOW_S` halves it, down to a minimum."""
+_TIMEOUT_WINDOW_S: Final = 10.0
+_MIN_TIMEOUT_SHARE: Final = 0.02
+_SLOW_CALL_SHARE: Final = 0.1
+"""The share of the timeout from which a call to a file server counts as timed out, too."""
+_GIL_GRACE_S: Final = 0.005
+"""The extra wait for a thread that sleeps only because the caller held the interpreter's lock."""
+LATE_RESULT_TTL_S: Final = 30.0
+"""The seconds for which a late call's outcome is kept for an equal call, so slow file systems work."""
+_REVIEW_INTERVAL_S: Final = 1.0
 NO_ANSWER: Final = "it does not answer"
-_SERVER_IS_GONE: Final = frozenset(
+_SERVER_GONE_ERRNOS: Final = frozenset(
     {errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.EHOSTDOWN, errno.ETIMEDOUT, errno.EIO}
 )
 """The errors of FUSE after its server has crashed, of SMB, and of soft or stale NFS mounts."""
@@ -50,7 +50,7 @@ class UnresponsiveError(OperationError, OSError):
     """A file system or a name service has not answered in time. Callers that survive an OSError survive this, too."""
 
     def __init__(self, subject: Subject) -> None:
-        """Take the path or the words that name it."""
+        """Store the path, or the words that name the subject."""
         OSError.__init__(self, errno.ETIMEDOUT, NO_ANSWER, os.fspath(subject))
 
     def __str__(self) -> str:
@@ -58,53 +58,53 @@ class UnresponsiveError(OperationError, OSError):
         return f"{self.filename} does not answer"
 
     def __reduce__(self) -> tuple[type[UnresponsiveError], tuple[str]]:
-        """Cross process borders with the subject."""
+        """Pickle the error by its subject."""
         return type(self), (self.filename,)
 
 
-class Call(Generic[Result]):
+class BackgroundCall(Generic[Result]):
     """A function that runs on another thread from now on."""
 
     def __init__(self, function: Callable[..., Result], *arguments: Any) -> None:
-        """Begin the call. Without a thread to be had, it is complete when this returns."""
+        """Start the call. If no thread can be started, the call is complete when this returns."""
         self.request = (function, arguments)
         self.thread_id: int | None = None
-        """The kernel's; None: the call has not begun."""
+        """The kernel's id of the thread that runs the call; None: the call has not begun."""
         self.ended_at: float | None = None
         self._value: Result | None = None
         self._error: BaseException | None = None
-        self._on_end: list[Callable[[], object]] = []
-        self._running = threading.Lock()
-        self._running.acquire()
-        _threads.give(self)
+        self._done_callbacks: list[Callable[[], object]] = []
+        self._running_lock = threading.Lock()
+        self._running_lock.acquire()
+        _threads.submit(self)
 
     def wait(self, timeout_s: float) -> bool:
         """Return whether the call ends within a time."""
-        return self.ended_at is not None or self._running.acquire(timeout=timeout_s)
+        return self.ended_at is not None or self._running_lock.acquire(timeout=timeout_s)
 
-    def result(self) -> Result:
+    def get_result(self) -> Result:
         """Return what the ended function has returned, or raise what it has raised."""
         if self._error is not None:
             raise self._error
         return cast("Result", self._value)
 
-    def on_end(self, act: Callable[[], object]) -> None:
-        """Have the call's thread act when the call has ended; act now if it has."""
+    def add_done_callback(self, callback: Callable[[], object]) -> None:
+        """Run a callback on the call's thread when the call ends, or now if it has ended."""
         with _threads.lock:
             if self.ended_at is None:
-                self._on_end.append(act)
+                self._done_callbacks.append(callback)
                 return
-        act()
+        callback()
 
     def abandon(self, release: Callable[[Result], object]) -> None:
-        """Have a function release the result, which nobody will take."""
+        """Give up the call, and have `release` dispose of its result when it arrives."""
 
-        def act() -> None:
-            # Nobody is left to hear that the call, or the release, has failed.
+        def release_result() -> None:
+            # Nobody is left to be told that the call, or the release, has failed.
             with contextlib.suppress(Exception):
-                release(self.result())
+                release(self.get_result())
 
-        self.on_end(act)
+        self.add_done_callback(release_result)
 
     def is_blocked(self) -> bool:
         """Return whether its thread waits for something other than a CPU."""
@@ -116,8 +116,8 @@ class Call(Generic[Result]):
         except OSError:
             return True
 
-    def perform(self, before_end: Callable[[], object]) -> None:
-        """Run the function on the present thread."""
+    def run_on_current_thread(self, before_end: Callable[[], object]) -> None:
+        """Run the function on the current thread."""
         self.thread_id = threading.get_native_id()
         function, arguments = self.request
         try:
@@ -126,50 +126,50 @@ class Call(Generic[Result]):
             self._error = error
         with _threads.lock:
             self.ended_at = time.monotonic()
-        for act in self._on_end:
-            act()
+        for callback in self._done_callbacks:
+            callback()
         before_end()
-        self._running.release()
+        self._running_lock.release()
 
 
-class _Threads:
-    """The threads of this process. None ends: a member may have asked for a signal at the end of its parent thread."""
+class _WorkerPool:
+    """The worker threads. None ever exits: a member may have asked for a signal when its parent thread does."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
-        self.own: set[int] = set()
-        self._idle: list[SimpleQueue[Call[Any]]] = []
+        self.thread_ids: set[int] = set()
+        self._idle_queues: list[SimpleQueue[BackgroundCall[Any]]] = []
 
-    def give(self, call: Call[Any]) -> None:
+    def submit(self, call: BackgroundCall[Any]) -> None:
         try:
-            calls = self._idle.pop()
+            calls = self._idle_queues.pop()
         except IndexError:
             calls = SimpleQueue()
             try:
-                threading.Thread(target=self._serve, args=(calls,), name="bounded", daemon=True).start()
+                threading.Thread(target=self._run_worker, args=(calls,), name="bounded", daemon=True).start()
             except RuntimeError:
                 # A limit on processes is reached. To wait without a limit is better than to do nothing.
-                call.perform(lambda: None)
+                call.run_on_current_thread(lambda: None)
                 return
         calls.put(call)
 
-    def _serve(self, calls: SimpleQueue[Call[Any]]) -> None:
-        self.own.add(threading.get_ident())
+    def _run_worker(self, calls: SimpleQueue[BackgroundCall[Any]]) -> None:
+        self.thread_ids.add(threading.get_ident())
         while True:
-            calls.get().perform(lambda: self._idle.append(calls))
+            calls.get().run_on_current_thread(lambda: self._idle_queues.append(calls))
 
 
-class _Late:
+class _LateCall:
     """A call for which its caller has stopped waiting."""
 
-    def __init__(self, subject: str, call: Call[Any], *, is_read: bool, blocks_others: bool = True) -> None:
+    def __init__(self, subject: str, call: BackgroundCall[Any], *, is_read: bool, blocks_others: bool = True) -> None:
         self.subject = subject
         self.call = call
         self.is_read = is_read
         self._blocks_others = blocks_others
         self._since = time.monotonic()
-        self._retry_at = self._since + KEPT_S
-        self._mounts = remote_mounts()
+        self._retry_at = self._since + LATE_RESULT_TTL_S
+        self._mounts = list_remote_mount_ids()
 
     def blocks(self, subject: str, request: object) -> bool:
         is_below = subject == self.subject or subject.startswith(f"{self.subject.rstrip('/')}/")
@@ -178,129 +178,133 @@ class _Late:
     def is_outdated(self, mounts: frozenset[str], now: float) -> bool:
         """Return whether its outcome is old, or it may wait for ever, for a file system that was unmounted."""
         ended_at = self.call.ended_at
-        return not self._mounts <= mounts if ended_at is None else now >= ended_at + KEPT_S
+        return not self._mounts <= mounts if ended_at is None else now >= ended_at + LATE_RESULT_TTL_S
 
     def retry(self, now: float) -> None:
-        """Read again after doubling pauses, as a link may lead elsewhere by now. Two writes must not overlap."""
+        """Repeat a read after doubling delays, as a link may lead elsewhere by now. Writes must not overlap."""
         if self.is_read and self.call.ended_at is None and now >= self._retry_at:
             function, arguments = self.call.request
-            self.call, self._retry_at = Call(function, *arguments), 2 * now - self._since
+            self.call, self._retry_at = BackgroundCall(function, *arguments), 2 * now - self._since
 
 
-class _Calls:
-    """What this process knows about late calls. Any thread may use it."""
+class _LateCallTracker:
+    """Tracks the late calls of this process. Any thread may use it."""
 
     def __init__(self) -> None:
-        self.longest_s = PATIENCE_S
+        self.max_timeout_s = CALL_TIMEOUT_S
         self._lock = threading.Lock()
-        self._late: list[_Late] = []
-        self._timeouts: deque[float] = deque(maxlen=8)
-        self._review_at = 0.0
+        self._late_calls: list[_LateCall] = []
+        self._timeout_times: deque[float] = deque(maxlen=8)
+        self._next_review_at = 0.0
 
-    def read(self, subject: str, function: Callable[..., Result], arguments: tuple[Any, ...]) -> Result:
-        answered, is_blocked = self._find(subject, (function, arguments))
+    def read_with_timeout(self, subject: str, function: Callable[..., Result], arguments: tuple[Any, ...]) -> Result:
+        answered, is_blocked = self._find_late_result(subject, (function, arguments))
         if not is_blocked:
-            call = Call(function, *arguments)
-            if self._wait(subject, call, is_patient=answered is None):
-                self._forget(subject, call.request)
-                return call.result()
+            call = BackgroundCall(function, *arguments)
+            if self._wait_for_call(subject, call, uses_full_timeout=answered is None):
+                self._forget_late_calls(subject, call.request)
+                return call.get_result()
             # A subject that is only slow must get to the other calls, too.
-            self._add(_Late(subject, call, is_read=True, blocks_others=answered is None))
+            self._add_late_call(_LateCall(subject, call, is_read=True, blocks_others=answered is None))
             if answered is None:
                 self._check_parents(subject)
         if answered is None:
             raise UnresponsiveError(subject)
-        return cast("Result", answered.result())
+        return cast("Result", answered.get_result())
 
-    def write(
+    def write_with_timeout(
         self,
         subject: str,
         function: Callable[..., Result],
         arguments: tuple[Any, ...],
         release: Callable[[Result], object] | None,
     ) -> Result:
-        answered, is_blocked = self._find(subject, (function, arguments))
+        answered, is_blocked = self._find_late_result(subject, (function, arguments))
         if not is_blocked:
             # After another write, an earlier outcome says nothing about the subject.
-            self._forget(subject)
+            self._forget_late_calls(subject)
             if answered is not None and release is None:
-                return cast("Result", answered.result())
-            call = Call(function, *arguments)
-            if self._wait(subject, call, is_patient=True):
-                return call.result()
+                return cast("Result", answered.get_result())
+            call = BackgroundCall(function, *arguments)
+            if self._wait_for_call(subject, call, uses_full_timeout=True):
+                return call.get_result()
             if release is not None:
                 call.abandon(release)
-            self._add(_Late(subject, call, is_read=False))
+            self._add_late_call(_LateCall(subject, call, is_read=False))
             self._check_parents(subject)
         raise UnresponsiveError(subject)
 
-    def _find(self, subject: str, request: object) -> tuple[Call[Any] | None, bool]:
+    def _find_late_result(self, subject: str, request: object) -> tuple[BackgroundCall[Any] | None, bool]:
         """Return the last equal call that has ended late, and whether a new call must fail."""
-        if not self._late:
+        if not self._late_calls:
             return None, False
         with self._lock:
-            self._review()
+            self._review_late_calls()
             # In this order: a call that ends in between is found, and not made twice.
-            is_blocked = any(each.blocks(subject, request) for each in self._late)
-            equal = (each.call for each in reversed(self._late) if each.subject == subject)
+            is_blocked = any(each.blocks(subject, request) for each in self._late_calls)
+            equal = (each.call for each in reversed(self._late_calls) if each.subject == subject)
             return next((each for each in equal if each.ended_at and each.request == request), None), is_blocked
 
-    def _review(self) -> None:
-        if (now := time.monotonic()) >= self._review_at:
-            self._review_at, mounts = now + _REVIEW_S, remote_mounts()
-            self._late = [each for each in self._late if not each.is_outdated(mounts, now)]
-            for each in self._late:
+    def _review_late_calls(self) -> None:
+        if (now := time.monotonic()) >= self._next_review_at:
+            self._next_review_at, mounts = now + _REVIEW_INTERVAL_S, list_remote_mount_ids()
+            self._late_calls = [each for each in self._late_calls if not each.is_outdated(mounts, now)]
+            for each in self._late_calls:
                 each.retry(now)
 
     def has_late_calls(self) -> bool:
-        return any(each.call.ended_at is None for each in self._late)
+        return any(each.call.ended_at is None for each in self._late_calls)
 
-    def patience_s(self) -> float:
-        recent = sum(at > time.monotonic() - _RECENT_S for at in tuple(self._timeouts)) if self._timeouts else 0
-        return self.longest_s * max(_LEAST_SHARE, 0.5**recent)
+    def get_timeout_s(self) -> float:
+        recent = (
+            sum(at > time.monotonic() - _TIMEOUT_WINDOW_S for at in tuple(self._timeout_times))
+            if self._timeout_times
+            else 0
+        )
+        return self.max_timeout_s * max(_MIN_TIMEOUT_SHARE, 0.5**recent)
 
-    def _wait(self, subject: str, call: Call[Any], *, is_patient: bool) -> bool:
+    def _wait_for_call(self, subject: str, call: BackgroundCall[Any], *, uses_full_timeout: bool) -> bool:
         """Return whether a call ends in time. Time in which it works, or waits for a CPU, is no reason to give up."""
-        least_s = self.longest_s * _LEAST_SHARE
-        patience_s = self.patience_s() if is_patient else least_s
-        slow_s = min(patience_s, self.longest_s * _SLOW_SHARE)
+        least_s = self.max_timeout_s * _MIN_TIMEOUT_SHARE
+        timeout_s = self.get_timeout_s() if uses_full_timeout else least_s
+        slow_s = min(timeout_s, self.max_timeout_s * _SLOW_CALL_SHARE)
         if call.wait(slow_s):
             return True
         # A server that answers each call just in time would take all of the caller's time, too.
-        is_slow = slow_s < patience_s and call.is_blocked() and subject.startswith("/") and is_remote(Path(subject))
-        has_ended = call.wait(patience_s - slow_s)
+        is_slow = slow_s < timeout_s and call.is_blocked() and subject.startswith("/") and is_remote(Path(subject))
+        has_ended = call.wait(timeout_s - slow_s)
         while not has_ended and not call.is_blocked():
             has_ended = call.wait(least_s)
-        has_ended = has_ended or call.wait(_LAST_CHANCE_S)
-        if is_slow or (is_patient and not has_ended):
-            self._timeouts.append(time.monotonic())
+        has_ended = has_ended or call.wait(_GIL_GRACE_S)
+        if is_slow or (uses_full_timeout and not has_ended):
+            self._timeout_times.append(time.monotonic())
         return has_ended
 
-    def _add(self, late: _Late) -> None:
+    def _add_late_call(self, late: _LateCall) -> None:
         with self._lock:
-            self._late.append(late)
+            self._late_calls.append(late)
 
-    def _forget(self, subject: str, request: object = None) -> None:
+    def _forget_late_calls(self, subject: str, request: object = None) -> None:
         """Forget the calls of a subject that are equal to a request; without one, its writes."""
-        if self._late:
+        if self._late_calls:
             with self._lock:
-                self._late = [
+                self._late_calls = [
                     each
-                    for each in self._late
+                    for each in self._late_calls
                     if each.subject != subject or (each.is_read if request is None else each.call.request != request)
                 ]
 
     def _check_parents(self, subject: str) -> None:
         """Find the highest directory above a path that does not answer: a thousand other paths may be below it."""
         for parent in map(str, reversed(Path(subject).parents) if subject.startswith("/") else ()):
-            if not is_on_root_disk(parent) and not self._wait(
-                parent, call := Call(ask_server, parent), is_patient=True
+            if not is_on_root_disk(parent) and not self._wait_for_call(
+                parent, call := BackgroundCall(probe_file_system, parent), uses_full_timeout=True
             ):
-                self._add(_Late(parent, call, is_read=True))
+                self._add_late_call(_LateCall(parent, call, is_read=True))
                 return
 
 
-def ask_server(path: str) -> None:
+def probe_file_system(path: str) -> None:
     """Wait for the file system of a path. Unlike stat(2), this is never answered from the kernel's cache.
 
     Raises:
@@ -309,33 +313,33 @@ def ask_server(path: str) -> None:
     try:
         os.statvfs(path)
     except OSError as error:
-        if error.errno in _SERVER_IS_GONE:
+        if error.errno in _SERVER_GONE_ERRNOS:
             raise UnresponsiveError(path) from error
     except ValueError:
         # A NUL, which no path has.
         return
 
 
-def read(subject: Subject, function: Callable[..., Result], *arguments: Any) -> Result:
-    """Return the result of a function that changes nothing.
+def read_with_timeout(subject: Subject, function: Callable[..., Result], *arguments: Any) -> Result:
+    """Call a function that changes nothing, with a timeout, and return its result.
 
-    While its subject is slow, that is the result of an equal call within the last `KEPT_S`.
+    While its subject is slow, that is the result of an equal call within the last `LATE_RESULT_TTL_S`.
 
     Raises:
         UnresponsiveError: there is no result yet.
     """
-    if _is_direct(os.fspath(subject)):
+    if _can_call_directly(os.fspath(subject)):
         return function(*arguments)
-    return _calls.read(os.fspath(subject), function, arguments)
+    return _calls.read_with_timeout(os.fspath(subject), function, arguments)
 
 
-def write(
+def write_with_timeout(
     subject: Subject,
     function: Callable[..., Result],
     *arguments: Any,
     release: Callable[[Result], object] | None = None,
 ) -> Result:
-    """Return the result of a function that changes something. The next equal call gets the result of a late one.
+    """Call a function that changes something, with a timeout. The next equal call gets a late result.
 
     Args:
         subject: what the function touches.
@@ -346,35 +350,35 @@ def write(
     Raises:
         UnresponsiveError: the call is late, and may still take effect; or it was not made.
     """
-    if _is_direct(os.fspath(subject)):
+    if _can_call_directly(os.fspath(subject)):
         return function(*arguments)
-    return _calls.write(os.fspath(subject), function, arguments, release)
+    return _calls.write_with_timeout(os.fspath(subject), function, arguments, release)
 
 
-def _is_direct(subject: str) -> bool:
-    return threading.get_ident() in _threads.own or is_on_root_disk(subject)
+def _can_call_directly(subject: str) -> bool:
+    return threading.get_ident() in _threads.thread_ids or is_on_root_disk(subject)
 
 
-def patience_s() -> float:
-    """Return how long to wait for a `Call` at present."""
-    return _calls.patience_s()
+def get_timeout_s() -> float:
+    """Return the current timeout for a `BackgroundCall`, in seconds."""
+    return _calls.get_timeout_s()
 
 
 def has_late_calls() -> bool:
-    """Return whether a `read` or `write` still blocks a thread of this process."""
+    """Return whether a `read_with_timeout` or `write_with_timeout` still blocks a thread of this process."""
     return _calls.has_late_calls()
 
 
-def set_patience(seconds: float) -> None:
-    """Wait for longer in this process, on which no agent depends."""
-    _calls.longest_s = seconds
+def set_max_timeout(seconds: float) -> None:
+    """Set a longer timeout for this process, on which no agent depends."""
+    _calls.max_timeout_s = seconds
 
 
-def _begin_anew() -> None:
-    """A forked process has none of the threads."""
+def _reset_after_fork() -> None:
+    """Reset the threads and the late calls in a forked process, which has none of the threads."""
     global _threads, _calls
-    _threads, _calls = _Threads(), _Calls()
+    _threads, _calls = _WorkerPool(), _LateCallTracker()
 
 
-_threads, _calls = _Threads(), _Calls()
-os.register_at_fork(after_in_child=_begin_anew)
+_threads, _calls = _WorkerPool(), _LateCallTracker()
+os.register_at_fork(after_in_child=_reset_after_fork)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import traceback
 
-_MAIN_LOOP = "_server_main_loop"
+_GRPC_MAIN_LOOP_NAME = "_server_main_loop"
 
 
 def is_broken_by_client(error: BaseException | None) -> bool:
@@ -17,4 +17,4 @@ def is_broken_by_client(error: BaseException | None) -> bool:
     if not isinstance(error, UnicodeDecodeError):
         return False
     names = (frame.f_code.co_name for frame, _ in traceback.walk_tb(error.__traceback__))
-    return any(name.endswith(_MAIN_LOOP) for name in names)
+    return any(name.endswith(_GRPC_MAIN_LOOP_NAME) for name in names)

@@ -11,103 +11,107 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-_REMOTE: Final = re.compile(r"nfs4?|cifs|smb3|fuse.*|autofs|virtiofs|9p|ceph|afs|lustre|gpfs|beegfs|coda|pvfs2|vboxsf")
-_IN_MEMORY: Final = frozenset({"tmpfs", "ramfs", "devtmpfs", "proc", "sysfs", "cgroup", "cgroup2", "devpts", "mqueue"})
-_ESCAPED: Final = re.compile(r"\\([0-7]{3})")
-_MOST_LINKS: Final = 40
-"""As in path_resolution(7)."""
+_REMOTE_FS_TYPES: Final = re.compile(
+    r"nfs4?|cifs|smb3|fuse.*|autofs|virtiofs|9p|ceph|afs|lustre|gpfs|beegfs|coda|pvfs2|vboxsf"
+)
+_IN_MEMORY_FS_TYPES: Final = frozenset(
+    {"tmpfs", "ramfs", "devtmpfs", "proc", "sysfs", "cgroup", "cgroup2", "devpts", "mqueue"}
+)
+_OCTAL_ESCAPE: Final = re.compile(r"\\([0-7]{3})")
+_MAX_SYMLINKS: Final = 40
+"""The maximum number of symlinks that are followed in a path, as in path_resolution(7)."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Table:
+class _MountTable:
     """The mounts of this process; see proc_pid_mountinfo(5)."""
 
-    separate: frozenset[str]
+    non_root_mount_points: frozenset[str]
     """The mount points of the file systems that may hang while the root file system works."""
-    remote: frozenset[str]
-    """The mount points of those that another machine or process serves."""
+    remote_mount_points: frozenset[str]
+    """The mount points of the file systems that another machine or process serves."""
     remote_ids: frozenset[str]
-    in_memory: frozenset[str]
-    """The devices of those that are in memory, as `major:minor`."""
+    in_memory_devices: frozenset[str]
+    """The devices of the file systems in memory, as `major:minor`."""
 
 
-class _Watch:
-    """Reads the table again when the kernel reports a change."""
+class _MountTableCache:
+    """Caches the mount table, and reads it again when the kernel reports a change."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._changes = select.poll()
+        self._change_poller = select.poll()
         self._descriptor: int | None = None
-        self._table: _Table | None = None
+        self._table: _MountTable | None = None
 
-    def read(self) -> _Table | None:
-        """Return the present table; None: there is no free descriptor, or no /proc."""
+    def read(self) -> _MountTable | None:
+        """Return the current table; None: there is no free descriptor, or no /proc."""
         with self._lock:
-            if self._table is None or self._changes.poll(0):
+            if self._table is None or self._change_poller.poll(0):
                 self._table = None
                 self.close()
                 with contextlib.suppress(OSError):
                     self._descriptor = os.open("/proc/self/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
-                    self._changes.register(self._descriptor, select.POLLPRI)
+                    self._change_poller.register(self._descriptor, select.POLLPRI)
                     with os.fdopen(self._descriptor, "rb", closefd=False) as file:
-                        self._table = _parse(os.fsdecode(file.read()))
+                        self._table = _parse_mountinfo(os.fsdecode(file.read()))
             return self._table
 
     def close(self) -> None:
         if self._descriptor is not None:
-            self._changes = select.poll()
+            self._change_poller = select.poll()
             # A fork may have closed all its descriptors.
             with contextlib.suppress(OSError):
                 os.close(self._descriptor)
             self._descriptor = None
 
 
-def _parse(text: str) -> _Table:
+def _parse_mountinfo(text: str) -> _MountTable:
     mounts = []
     for line in text.split("\n")[:-1]:
         number, _, device, _, place, *_ = line.split(" ")
         kind = line.partition(" - ")[2].partition(" ")[0]
-        mounts.append((f"{number} {device}", device, _ESCAPED.sub(lambda code: chr(int(code[1], 8)), place), kind))
+        mounts.append((f"{number} {device}", device, _OCTAL_ESCAPE.sub(lambda code: chr(int(code[1], 8)), place), kind))
     roots = {device for _, device, place, _ in mounts if place == "/"}
     separate = [
         (number, place, kind)
         for number, device, place, kind in mounts
-        if device not in roots and kind not in _IN_MEMORY
+        if device not in roots and kind not in _IN_MEMORY_FS_TYPES
     ]
-    remote = [(number, place) for number, place, kind in separate if _REMOTE.fullmatch(kind)]
-    return _Table(
-        separate=frozenset(place for _, place, _ in separate),
-        remote=frozenset(place for _, place in remote),
+    remote = [(number, place) for number, place, kind in separate if _REMOTE_FS_TYPES.fullmatch(kind)]
+    return _MountTable(
+        non_root_mount_points=frozenset(place for _, place, _ in separate),
+        remote_mount_points=frozenset(place for _, place in remote),
         remote_ids=frozenset(number for number, _ in remote),
-        in_memory=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY),
+        in_memory_devices=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY_FS_TYPES),
     )
 
 
-def remote_mounts() -> frozenset[str]:
+def list_remote_mount_ids() -> frozenset[str]:
     """Return an id for each mount that another machine or process serves."""
-    table = _watch.read()
+    table = _table_cache.read()
     return frozenset() if table is None else table.remote_ids
 
 
 def is_remote(path: Path) -> bool:
-    """Return whether the way to a path leads through such a mount."""
-    table = _watch.read()
-    return table is not None and _leads_through(str(path.absolute()), table.remote)
+    """Return whether a path leads through a mount that another machine or process serves."""
+    table = _table_cache.read()
+    return table is not None and _leads_through(str(path.absolute()), table.remote_mount_points)
 
 
 def may_be_in_memory(device: int) -> bool:
     """Return whether the `st_dev` of a file is that of a file system in memory, or the mounts are not known."""
-    table = _watch.read()
-    return table is None or f"{os.major(device)}:{os.minor(device)}" in table.in_memory
+    table = _table_cache.read()
+    return table is None or f"{os.major(device)}:{os.minor(device)}" in table.in_memory_devices
 
 
 def is_on_root_disk(path: str) -> bool:
     """Return whether the whole way to an absolute path is on the root file system, or in memory."""
-    table = _watch.read()
-    return table is not None and path.startswith("/") and not _leads_through(path, table.separate)
+    table = _table_cache.read()
+    return table is not None and path.startswith("/") and not _leads_through(path, table.non_root_mount_points)
 
 
-def is_beside(pid: int, descriptor: int, path: Path) -> bool:
+def is_on_same_mount(pid: int, descriptor: int, path: Path) -> bool:
     """Return whether an open file of a process is on the same mount as a path. It touches only the path.
 
     Raises:
@@ -129,9 +133,9 @@ def _read_mount_id(process: int | str, descriptor: int) -> bytes:
 
 
 def _leads_through(path: str, places: frozenset[str]) -> bool:
-    """Follow a path and its links as the kernel does, up to the first of some mount points."""
+    """Return whether a path, with its links followed as by the kernel, reaches one of some mount points."""
     reached, ahead, links = "", path.split("/")[::-1], 0
-    while places and ahead and links < _MOST_LINKS:
+    while places and ahead and links < _MAX_SYMLINKS:
         if (name := ahead.pop()) in {"", os.curdir}:
             continue
         parent, reached = reached, reached.rpartition("/")[0] if name == os.pardir else f"{reached}/{name}"
@@ -146,12 +150,12 @@ def _leads_through(path: str, places: frozenset[str]) -> bool:
     return False
 
 
-def _begin_anew() -> None:
-    """A fork shares the descriptor, and would take its parent's report."""
-    global _watch  # noqa: PLW0603 - it belongs to the process
-    _watch.close()
-    _watch = _Watch()
+def _reset_after_fork() -> None:
+    """Reopen the table in a fork, which shares the descriptor and would consume its parent's change event."""
+    global _table_cache  # noqa: PLW0603 - it belongs to the process
+    _table_cache.close()
+    _table_cache = _MountTableCache()
 
 
-_watch = _Watch()
-os.register_at_fork(after_in_child=_begin_anew)
+_table_cache = _MountTableCache()
+os.register_at_fork(after_in_child=_reset_after_fork)

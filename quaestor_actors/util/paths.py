@@ -1,4 +1,4 @@
-"""Questions about a user's paths. Unlike pathlib's, they raise an `UnresponsiveError` where a path does not answer."""
+"""Checks of a user's paths. Unlike pathlib's, they raise `UnresponsiveError` if a path hangs."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from typing import BinaryIO
 from quaestor_actors.util import bounded
 
 
-def absolute(path: os.PathLike[str] | str) -> str:
+def make_absolute(path: os.PathLike[str] | str) -> str:
     """Return an absolute path without `..`, and with its links, whose targets may change later."""
     return os.path.abspath(path)  # noqa: PTH100 - resolve() follows links
 
 
 def is_file(path: os.PathLike[str] | str) -> bool:
-    """Tell whether there is a file. If a folder may not be entered, there is none."""
-    return bounded.read(path, os.path.isfile, path)
+    """Tell whether there is a file. If a directory may not be entered, there is none."""
+    return bounded.read_with_timeout(path, os.path.isfile, path)
 
 
-def is_folder(path: os.PathLike[str] | str) -> bool:
-    """Tell whether there is a folder. If one above it may not be entered, there is none."""
-    return bounded.read(path, os.path.isdir, path)
+def is_directory(path: os.PathLike[str] | str) -> bool:
+    """Tell whether there is a directory. If one above it may not be entered, there is none."""
+    return bounded.read_with_timeout(path, os.path.isdir, path)
 
 
 def exists(path: os.PathLike[str] | str) -> bool:
     """Return whether a name exists, even as a link that leads nowhere."""
-    return bounded.read(path, os.path.lexists, path)
+    return bounded.read_with_timeout(path, os.path.lexists, path)
 
 
 def seems_to_exist(path: os.PathLike[str] | str) -> bool:
@@ -38,9 +38,9 @@ def seems_to_exist(path: os.PathLike[str] | str) -> bool:
         return True
 
 
-def real(path: os.PathLike[str] | str) -> str:
+def resolve_symlinks(path: os.PathLike[str] | str) -> str:
     """Return an absolute path without links."""
-    return str(bounded.read(path, os.path.realpath, path))
+    return str(bounded.read_with_timeout(path, os.path.realpath, path))
 
 
 def open_regular(path: os.PathLike[str] | str) -> BinaryIO:
@@ -54,22 +54,22 @@ def open_regular(path: os.PathLike[str] | str) -> BinaryIO:
     return open(path, "rb")  # noqa: PTH123 - likewise
 
 
-def require_answer(path: os.PathLike[str] | str) -> None:
+def require_responsive(path: os.PathLike[str] | str) -> None:
     """Check that the file system of a path answers now, whether the path exists or not."""
-    bounded.read(path, bounded.ask_server, os.fspath(path))
+    bounded.read_with_timeout(path, bounded.probe_file_system, os.fspath(path))
 
 
-def name_pattern(pattern: str) -> str:
+def describe_glob_subject(pattern: str) -> str:
     """Return the subject of a call that expands a pattern of glob(7), whose matches may be on any file system."""
     return f"the pattern {pattern}" if any(each in pattern for each in "*?[") else pattern
 
 
 def read_regular(path: os.PathLike[str] | str) -> bytes:
-    """Return the content of a file; as `open_regular`."""
+    """Return the content of a regular file, which is opened as by `open_regular`."""
     with open_regular(path) as file:
         return file.read()
 
 
 def stat(path: os.PathLike[str] | str) -> os.stat_result:
     """Return the status of a file, or raise an OSError."""
-    return bounded.read(path, os.stat, path)
+    return bounded.read_with_timeout(path, os.stat, path)

@@ -1,4 +1,4 @@
-"""The folder of the peers daemon. Clusters look there for its socket, so this module must be small."""
+"""The directory of the peers daemon. Clusters find its socket there, so this module must be small."""
 
 from __future__ import annotations
 
@@ -6,33 +6,33 @@ import os
 import pwd
 from collections.abc import Mapping
 
-FOLDER_VARIABLE = "QUAESTOR_PEERS_DIR"
+DIRECTORY_VARIABLE = "QUAESTOR_PEERS_DIR"
 SOCKET_NAME = "socket"
 
 
-def folder_of(environ: Mapping[str, str]) -> str:
-    """Return the folder of this user's peers daemon, which may not exist yet.
+def find_peers_directory(environ: Mapping[str, str]) -> str:
+    """Return the directory of this user's peers daemon, which may not exist yet.
 
     It is QUAESTOR_PEERS_DIR if that is set, and otherwise among the files of this user that survive a reboot. It does
     not depend on a login, so services, cron and terminals all find the same daemon.
     """
-    if chosen := environ.get(FOLDER_VARIABLE):
+    if chosen := environ.get(DIRECTORY_VARIABLE):
         return os.path.abspath(chosen)  # noqa: PTH100 - services do not need pathlib
     if os.geteuid() == 0:
         return "/var/lib/quaestor-peers"
     if state := environ.get("XDG_STATE_HOME"):
         return f"{state}/quaestor-peers"
-    if home := _home_of(environ):
+    if home := _find_home_directory(environ):
         return f"{home}/.local/state/quaestor-peers"
     return f"{environ.get('TMPDIR', '/tmp')}/quaestor-peers-{os.geteuid()}"  # noqa: S108 - only its owner can use it
 
 
-def has_socket(folder: str) -> bool:
-    """Return whether a daemon may listen in a folder. In one that this user cannot enter, there is none for it."""
-    return os.path.exists(f"{folder}/{SOCKET_NAME}")  # noqa: PTH110 - `Path.exists` raises errors of unusable folders
+def has_socket(directory: str) -> bool:
+    """Return whether a daemon may listen in a directory. In one that this user cannot enter, there is none for it."""
+    return os.path.exists(f"{directory}/{SOCKET_NAME}")  # noqa: PTH110 - `Path.exists` raises errors of unusable directories
 
 
-def _home_of(environ: Mapping[str, str]) -> str:
+def _find_home_directory(environ: Mapping[str, str]) -> str:
     if (home := environ.get("HOME", "")) not in {"", "/"}:
         return home
     try:

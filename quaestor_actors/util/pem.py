@@ -1,4 +1,4 @@
-"""Reads certificate chains, private keys and trusted authorities from PEM files, checks them and writes them anew.
+"""Reads certificate chains, private keys and trusted CAs from PEM files, checks them and writes them anew.
 
 Real files have byte-order marks, indentation, comments, or blocks without a line end between them. The parsers of gRPC,
 Python and cryptography each refuse other parts of that. So this module alone reads such files, leniently, and clients
@@ -30,31 +30,31 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import PublicKeyAlgorithmOID
 
-USABLE_KINDS = "RSA keys and the elliptic curves P-256 and P-384"
+SUPPORTED_KEY_TYPES = "RSA keys and the elliptic curves P-256 and P-384"
 """The kinds of certificates that gRPC supports. With others it cannot listen or connect, and does not say why."""
 
-_CURVES = (ec.SECP256R1, ec.SECP384R1)
+_SUPPORTED_CURVES = (ec.SECP256R1, ec.SECP384R1)
 
-_CERTIFICATES: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
-_KEYS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
+_CERTIFICATE_LABELS: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
+_KEY_LABELS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
 
-_BEGIN: Final = "-----BEGIN "
-_MARK: Final = re.compile(rb"-----(BEGIN|END) [A-Z0-9 ]+-----[ \t\r]*")
-_INVISIBLE: Final = re.compile("[\\s\ufeff\u200b]+")
+_BEGIN_PREFIX: Final = "-----BEGIN "
+_BOUNDARY_LINE: Final = re.compile(rb"-----(BEGIN|END) [A-Z0-9 ]+-----[ \t\r]*")
+_INVISIBLE_CHARACTERS: Final = re.compile("[\\s\ufeff\u200b]+")
 
-_SEQUENCE: Final = b"\x30"
+_DER_SEQUENCE_TAG: Final = b"\x30"
 """The first byte of binary certificates and keys (DER)."""
 
 
-class PemFault(StrEnum):
-    """The fault of a certificate and its private key."""
+class PemProblem(StrEnum):
+    """The reason why a certificate and its private key cannot be used."""
 
     NO_CERTIFICATE = "no_certificate"
     """The chain has no valid certificate in PEM form."""
     UNUSABLE_KIND = "unusable_kind"
-    """The certificate is not one of `USABLE_KINDS`."""
+    """The certificate is not one of `SUPPORTED_KEY_TYPES`."""
     NOT_FOR_SIGNING = "not_for_signing"
-    """Its `keyUsage` lacks `digitalSignature`, which gRPC requires of certificates with an elliptic curve."""
+    """The certificate's `keyUsage` has no `digitalSignature`, which gRPC requires with an elliptic curve."""
     NO_KEY = "no_key"
     """There is no private key in PEM form without a password."""
     OTHER_KEY = "other_key"
@@ -64,9 +64,9 @@ class PemFault(StrEnum):
 class UnusablePemError(ValueError):
     """A certificate and its key cannot be used. Neither this error nor its cause contains a part of the key."""
 
-    def __init__(self, fault: PemFault) -> None:
-        super().__init__(str(fault))
-        self.fault = fault
+    def __init__(self, problem: PemProblem) -> None:
+        super().__init__(str(problem))
+        self.problem = problem
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,21 +75,21 @@ class CertifiedKey:
 
     certificate: x509.Certificate
     chain: bytes
-    """In PEM form, the own certificate first."""
+    """The certificate chain in PEM form, the leaf certificate first."""
     key: bytes = field(repr=False)
-    """In PEM form."""
+    """The private key in PEM form."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Authorities:
+class CaBundle:
     """Trusted certificates, in a form for every parser."""
 
     pem: bytes
-    ends: tuple[datetime, ...]
+    expiry_times: tuple[datetime, ...]
     """The end of each certificate's validity, without certificates that may not sign others."""
 
 
-def identity_of(chain: bytes, key: bytes) -> CertifiedKey:
+def parse_certified_key(chain: bytes, key: bytes) -> CertifiedKey:
     """Return the certificate to which a key belongs, with the rest of its chain.
 
     Args:
@@ -100,27 +100,27 @@ def identity_of(chain: bytes, key: bytes) -> CertifiedKey:
         UnusablePemError: one of them cannot be used, or they do not belong together.
     """
     try:
-        certificates = [x509.load_der_x509_certificate(der) for der in _contents(chain, _CERTIFICATES)]
+        certificates = [x509.load_der_x509_certificate(der) for der in _iter_der_blocks(chain, _CERTIFICATE_LABELS)]
     except (ValueError, x509.InvalidVersion) as error:
-        raise UnusablePemError(PemFault.NO_CERTIFICATE) from error
+        raise UnusablePemError(PemProblem.NO_CERTIFICATE) from error
     if not certificates:
-        raise UnusablePemError(PemFault.NO_CERTIFICATE)
+        raise UnusablePemError(PemProblem.NO_CERTIFICATE)
     try:
-        keys = [load_der_private_key(der, password=None) for der in _contents(key, _KEYS)]
+        keys = [load_der_private_key(der, password=None) for der in _iter_der_blocks(key, _KEY_LABELS)]
     except (ValueError, TypeError, UnsupportedAlgorithm):
         # The cause is dropped, because it may show a part of the key.
         keys = []
-    own = next(((leaf, secret) for leaf in certificates for secret in keys if _match(leaf, secret)), None)
+    own = next(((leaf, secret) for leaf in certificates for secret in keys if _matches_key(leaf, secret)), None)
     leaf = certificates[0] if own is None else own[0]
     if not _is_of_usable_kind(leaf):
-        raise UnusablePemError(PemFault.UNUSABLE_KIND)
+        raise UnusablePemError(PemProblem.UNUSABLE_KIND)
     if not may_sign(leaf) and leaf.public_key_algorithm_oid == PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
-        raise UnusablePemError(PemFault.NOT_FOR_SIGNING)
+        raise UnusablePemError(PemProblem.NOT_FOR_SIGNING)
     if own is None:
-        raise UnusablePemError(PemFault.OTHER_KEY if keys else PemFault.NO_KEY)
+        raise UnusablePemError(PemProblem.OTHER_KEY if keys else PemProblem.NO_KEY)
     return CertifiedKey(
         certificate=leaf,
-        chain=b"".join(each.public_bytes(Encoding.PEM) for each in _in_order(leaf, certificates)),
+        chain=b"".join(each.public_bytes(Encoding.PEM) for each in _order_chain(leaf, certificates)),
         key=own[1].private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
     )
 
@@ -133,14 +133,14 @@ def may_sign(leaf: x509.Certificate) -> bool:
         return True
 
 
-def authorities_of(content: bytes) -> Authorities:
-    """Return the certificates in a file of authorities.
+def parse_ca_bundle(content: bytes) -> CaBundle:
+    """Return the trusted certificates in the content of a CA file.
 
     Raises:
         ValueError: there is no certificate, or a damaged one.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    found = tuple(dict.fromkeys(_contents(content, _CERTIFICATES)))
+    found = tuple(dict.fromkeys(_iter_der_blocks(content, _CERTIFICATE_LABELS)))
     try:
         for der in found:
             # Python's own parser, because cryptography refuses some roots that systems have.
@@ -150,26 +150,26 @@ def authorities_of(content: bytes) -> Authorities:
     if not found:
         raise ValueError("no certificates")
     ends = (ssl.cert_time_to_seconds(str(each["notAfter"])) for each in context.get_ca_certs())
-    return Authorities(
+    return CaBundle(
         pem="".join(map(ssl.DER_cert_to_PEM_cert, found)).encode(),
-        ends=tuple(datetime.fromtimestamp(end, UTC) for end in ends),
+        expiry_times=tuple(datetime.fromtimestamp(end, UTC) for end in ends),
     )
 
 
 def has_strict_form(content: bytes) -> bool:
     """Return whether the first and last line of every block stand alone, as strict parsers such as Go's require."""
-    marks = [line for line in content.split(b"\n") if b"-----BEGIN " in line or b"-----END " in line]
-    return bool(marks) and all(_MARK.fullmatch(line) for line in marks)
+    boundary_lines = [line for line in content.split(b"\n") if b"-----BEGIN " in line or b"-----END " in line]
+    return bool(boundary_lines) and all(_BOUNDARY_LINE.fullmatch(line) for line in boundary_lines)
 
 
-def _contents(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
+def _iter_der_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
     """Yield the contents of the blocks with these labels, as DER; skip blocks with a password.
 
     Raises:
         ValueError: a block is damaged.
     """
-    _, *blocks = _text(content).split(_BEGIN)
-    if not blocks and content[:1] == _SEQUENCE:
+    _, *blocks = _decode_text(content).split(_BEGIN_PREFIX)
+    if not blocks and content[:1] == _DER_SEQUENCE_TAG:
         yield content
     for block in blocks:
         label, _, rest = block.partition("-----")
@@ -180,14 +180,14 @@ def _contents(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
         # Only blocks with a password have lines like `Name: value`.
         if label in labels and ":" not in body:
             try:
-                der = base64.b64decode(_INVISIBLE.sub("", body), validate=True)
+                der = base64.b64decode(_INVISIBLE_CHARACTERS.sub("", body), validate=True)
             except binascii.Error:
                 raise ValueError("a block that is not base64") from None
-            yield _without_trust(der) if label == "TRUSTED CERTIFICATE" else der
+            yield _strip_trust_settings(der) if label == "TRUSTED CERTIFICATE" else der
 
 
-def _text(content: bytes) -> str:
-    """Decode a file. Characters beyond ASCII are only around the blocks, so mistakes in them do not matter."""
+def _decode_text(content: bytes) -> str:
+    """Decode a file. Characters beyond ASCII are only around the blocks, so errors in them do not matter."""
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return content.decode("utf-16", "replace")
     if "-----".encode("utf-16-le") in content:
@@ -195,22 +195,22 @@ def _text(content: bytes) -> str:
     return content.decode("utf-8", "replace")
 
 
-def _without_trust(der: bytes) -> bytes:
+def _strip_trust_settings(der: bytes) -> bytes:
     """Remove the purposes that OpenSSL appends to a trusted certificate."""
     # The second byte gives the number of length bytes. Only shorter contents than a certificate have the length there.
     head = 2 + (int.from_bytes(der[1:2], "big") & 0x7F)
     return der[: head + int.from_bytes(der[2:head], "big")]
 
 
-def _match(certificate: x509.Certificate, key: PrivateKeyTypes) -> bool:
+def _matches_key(certificate: x509.Certificate, key: PrivateKeyTypes) -> bool:
     try:
         return certificate.public_key() == key.public_key()
     except (ValueError, UnsupportedAlgorithm):
         return False
 
 
-def _in_order(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -> Iterator[x509.Certificate]:
-    """Yield the own certificate, then that of its issuer and so on, as far as the chain has them; then the others."""
+def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -> Iterator[x509.Certificate]:
+    """Yield the leaf certificate, then its issuers in order as far as the chain has them, then the rest."""
     left = [each for each in dict.fromkeys(certificates) if each != leaf]
     last = leaf
     yield last
@@ -229,4 +229,4 @@ def _is_of_usable_kind(leaf: x509.Certificate) -> bool:
         key = leaf.public_key()
     except (ValueError, UnsupportedAlgorithm):
         return False
-    return isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _CURVES)
+    return isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _SUPPORTED_CURVES)

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 
 from quaestor_actors.util import bounded
 
-_LITERAL = re.compile(r"[0-9.]+|.*:.*")
-_EVERY_ADDRESS = frozenset({("0.0.0.0",), ("::",)})  # noqa: S104 - compared with, not bound
+_IP_LITERAL = re.compile(r"[0-9.]+|.*:.*")
+_WILDCARD_ADDRESSES = frozenset({("0.0.0.0",), ("::",)})  # noqa: S104 - compared with, not bound
 
 
-def addresses_of(host_name: str) -> list[tuple[int, str]]:
+def resolve_addresses(host_name: str) -> list[tuple[int, str]]:
     """Return the family and the literal address of each address of a host name.
 
     `localhost` stands for both loopback addresses, whatever the hosts file says.
@@ -28,11 +28,11 @@ def addresses_of(host_name: str) -> list[tuple[int, str]]:
     return list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
 
 
-def _resolve(host_name: str) -> list[tuple[int, str]]:
-    """Return `addresses_of` a name, or raise an OSError soon: other agents wait meanwhile."""
-    if host_name.casefold() == "localhost" or _LITERAL.fullmatch(host_name):
-        return addresses_of(host_name)
-    return bounded.read(f"the name service for {host_name}", addresses_of, host_name)
+def _resolve_with_timeout(host_name: str) -> list[tuple[int, str]]:
+    """Return the addresses of a host name, or raise an OSError soon, as other agents wait meanwhile."""
+    if host_name.casefold() == "localhost" or _IP_LITERAL.fullmatch(host_name):
+        return resolve_addresses(host_name)
+    return bounded.read_with_timeout(f"the name service for {host_name}", resolve_addresses, host_name)
 
 
 def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False, uid: int | None = None) -> None:
@@ -63,7 +63,7 @@ def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False
 def is_taken(host_name: str, port: int) -> bool:
     """Return whether a process listens on a port of a local host name, so that a new server cannot."""
     try:
-        addresses = _resolve(host_name)
+        addresses = _resolve_with_timeout(host_name)
     except OSError:
         return False
     for family, address in addresses:
@@ -86,7 +86,7 @@ def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
         uid: The user of the new server; None: that of this process.
     """
     try:
-        addresses = _resolve(host_name)
+        addresses = _resolve_with_timeout(host_name)
     except OSError:
         return False
     is_allowed = False
@@ -104,7 +104,7 @@ def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
 
 def free_port(host_name: str) -> int:
     """Return a port that is now free on a local host name."""
-    family, address = _resolve(host_name)[0]
+    family, address = _resolve_with_timeout(host_name)[0]
     with socket.socket(family, socket.SOCK_STREAM) as server:
         server.bind((address, 0))
         port: int = server.getsockname()[1]
@@ -112,20 +112,20 @@ def free_port(host_name: str) -> int:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Holder:
+class PortHolder:
     """The process that listens on a port."""
 
     pid: int | None
-    """None: a process of another user, whose pid this user cannot see."""
-    text: str
+    """The process's pid; None: it is another user's, and this user cannot see its pid."""
+    description: str
     """A description for users."""
 
     def __str__(self) -> str:
         """Return the description."""
-        return self.text
+        return self.description
 
 
-def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> Holder:
+def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> PortHolder:
     """Return the process that listens on a local port, if this user can see it.
 
     Args:
@@ -142,17 +142,17 @@ def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -
         listens_there = connection.status in {psutil.CONN_LISTEN, psutil.CONN_NONE} and connection.laddr[1:] == (port,)
         if not listens_there or connection.pid is None:
             continue
-        if address is not None and connection.laddr[:1] not in {(address,), *_EVERY_ADDRESS}:
+        if address is not None and connection.laddr[:1] not in {(address,), *_WILDCARD_ADDRESSES}:
             continue
         try:
             name = psutil.Process(connection.pid).name()
         except psutil.NoSuchProcess:
             continue
-        return Holder(pid=connection.pid, text=f"pid {connection.pid} ({name})")
-    return Holder(pid=None, text="a process of another user")
+        return PortHolder(pid=connection.pid, description=f"pid {connection.pid} ({name})")
+    return PortHolder(pid=None, description="a process of another user")
 
 
-def taken(owner: str, key: str, host: str, port: int) -> str:
+def describe_taken_port(owner: str, key: str, host: str, port: int) -> str:
     """Return the message about a port that another process uses.
 
     Args:

@@ -24,33 +24,33 @@ from typing import NamedTuple
 from quaestor_actors.util import system_calls
 
 PACKAGE = "quaestor_actors"
-DIRECTORY = str(Path(__file__).parents[1])
-_ON_DISK = "/var/tmp"  # noqa: S108 - the file has no name
+PACKAGE_DIRECTORY = str(Path(__file__).parents[1])
+_TEMP_DIRECTORY_ON_DISK = "/var/tmp"  # noqa: S108 - the file has no name
 _RUN_FROM_ARCHIVE = (
     "import runpy, sys; sys.path.insert(0, sys.argv.pop(1)); "
     "runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)"
 )
 
-_Stamp = tuple[int, int, int]
-"""What differs after any change of a file."""
+_FileStamp = tuple[int, int, int]
+"""A file's inode, size and ctime, which differ after any change of the file."""
 
 
 class Installation(NamedTuple):
-    """The files of the package at a moment."""
+    """The directory of the package, with checksums of its files at one moment."""
 
     directory: str
     stamps: int
-    """A checksum of their stamps, which is quick to compare."""
+    """A checksum of the files' stamps, which is quick to compare."""
     content: int
-    """A checksum of their names and contents, which stays the same when the same version is installed again."""
+    """A checksum of the files' names and contents. It stays the same if the same version is reinstalled."""
 
     def is_replaced(self) -> bool:
         """Return whether the directory has other code now, or none."""
         try:
             stamps = _list_files(self.directory)
-            if _sum_stamps(stamps) == self.stamps:
+            if _compute_stamps_checksum(stamps) == self.stamps:
                 return False
-            return _sum_content(_read_files(self.directory, stamps)) != self.content
+            return _compute_content_checksum(_read_files(self.directory, stamps)) != self.content
         except PermissionError:
             # This user cannot tell.
             return False
@@ -58,41 +58,43 @@ class Installation(NamedTuple):
             return True
 
 
-class _Copy:
-    """The files, and the finder of their modules (see `sys.meta_path`)."""
+class _PackageCopy:
+    """A copy of the package's files, and the finder of their modules (see `sys.meta_path`)."""
 
     def __init__(self) -> None:
-        self.stamps = _list_files(DIRECTORY)
-        self._places: dict[str, slice] = {}
+        self.stamps = _list_files(PACKAGE_DIRECTORY)
+        self._slices_by_name: dict[str, slice] = {}
         try:
             # On a disk it takes no memory.
-            content = self._fill(os.open(_ON_DISK, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600))
+            content = self._copy_files_into(
+                os.open(_TEMP_DIRECTORY_ON_DISK, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
+            )
         except OSError:
-            content = self._fill(system_calls.memfd_create("quaestor-code"))
-        self.installation = Installation(DIRECTORY, _sum_stamps(self.stamps), content)
+            content = self._copy_files_into(system_calls.memfd_create("quaestor-code"))
+        self.installation = Installation(PACKAGE_DIRECTORY, _compute_stamps_checksum(self.stamps), content)
 
-    def _fill(self, descriptor: int) -> int:
+    def _copy_files_into(self, descriptor: int) -> int:
         """Copy the files into an empty one, and return the checksum of their content."""
         with os.fdopen(descriptor, "r+b") as file:
 
             def copy() -> Iterator[tuple[str, bytes]]:
                 end = 0
-                for name, content in _read_files(DIRECTORY, self.stamps):
-                    self._places[name] = slice(end, end := end + file.write(content))
+                for name, content in _read_files(PACKAGE_DIRECTORY, self.stamps):
+                    self._slices_by_name[name] = slice(end, end := end + file.write(content))
                     yield name, content
 
-            checksum = _sum_content(copy())
+            checksum = _compute_content_checksum(copy())
             file.flush()
             # A fork keeps the mapping, also if it closes all descriptors.
             self._bytes = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         return checksum
 
     def read(self, name: str) -> bytes:
-        return self._bytes[self._places[name]]
+        return self._bytes[self._slices_by_name[name]]
 
-    def is_installed(self, name: str) -> bool:
+    def is_unchanged_on_disk(self, name: str) -> bool:
         try:
-            return _stamp(Path(DIRECTORY, name).stat()) == self.stamps[name]
+            return _build_stamp(Path(PACKAGE_DIRECTORY, name).stat()) == self.stamps[name]
         except OSError:
             return False
 
@@ -103,51 +105,51 @@ class _Copy:
             stem = module.removeprefix(f"{PACKAGE}.").replace(".", "/")
             for name in (f"{stem}/__init__.py", f"{stem}.py"):
                 if name in self.stamps:
-                    loader = _Loader(module, name, self)
+                    loader = _PackageCopyLoader(module, name, self)
                     return spec_from_file_location(module, loader.path, loader=loader)
         return None
 
 
-class _Loader(SourceFileLoader):
+class _PackageCopyLoader(SourceFileLoader):
     """Loads a module as Python does, with its cached bytecode, unless its file has changed."""
 
-    def __init__(self, module: str, name: str, copy: _Copy) -> None:
-        super().__init__(module, f"{DIRECTORY}/{name}")
+    def __init__(self, module: str, name: str, copy: _PackageCopy) -> None:
+        super().__init__(module, f"{PACKAGE_DIRECTORY}/{name}")
         self._name, self._copy = name, copy
 
     def get_code(self, fullname: str) -> CodeType | None:
-        if self._copy.is_installed(self._name):
+        if self._copy.is_unchanged_on_disk(self._name):
             # The file may be removed, or half written, a moment later.
             with contextlib.suppress(OSError, SyntaxError):
                 code = super().get_code(fullname)
-                if self._copy.is_installed(self._name):
+                if self._copy.is_unchanged_on_disk(self._name):
                     return code
         return compile(self._copy.read(self._name), self.path, "exec", dont_inherit=True)
 
 
-def keep() -> None:
-    """Make the copy, unless this process has one."""
+def keep_package_copy() -> None:
+    """Copy the package's files for later imports, unless this process has a copy already."""
     if _find_copy() is None:
         try:
-            sys.meta_path.insert(0, _Copy())
+            sys.meta_path.insert(0, _PackageCopy())
         except OSError as error:
             logging.getLogger(__name__).warning(
-                "cannot copy %s, so restart at once after an upgrade: %s", DIRECTORY, error
+                "cannot copy %s, so restart at once after an upgrade: %s", PACKAGE_DIRECTORY, error
             )
 
 
-def release() -> None:
+def release_package_copy() -> None:
     """Use the installed files from now on."""
     if (copy := _find_copy()) is not None:
         sys.meta_path.remove(copy)
         # Its descriptor may have been closed, and its number used again: the mapping must not close that.
-        _released.append(copy)
+        _released_copies.append(copy)
 
 
-_released: list[_Copy] = []
+_released_copies: list[_PackageCopy] = []
 
 
-def describe() -> Installation | None:
+def get_running_installation() -> Installation | None:
     """Return the files that this process runs; None: it has no copy."""
     copy = _find_copy()
     return None if copy is None else copy.installation
@@ -155,19 +157,19 @@ def describe() -> Installation | None:
 
 def is_replaced() -> bool:
     """Return whether this process runs other code than is installed now."""
-    installation = describe()
+    installation = get_running_installation()
     return installation is not None and installation.is_replaced()
 
 
 def read_files(directory: str) -> dict[str, bytes]:
     """Return the files in a directory of the package, such as `web/page`, by their names."""
     if (copy := _find_copy()) is None:
-        return dict(_read_files(f"{DIRECTORY}/{directory}", _list_files(f"{DIRECTORY}/{directory}")))
+        return dict(_read_files(f"{PACKAGE_DIRECTORY}/{directory}", _list_files(f"{PACKAGE_DIRECTORY}/{directory}")))
     start = f"{directory}/"
     return {name.removeprefix(start): copy.read(name) for name in copy.stamps if name.startswith(start)}
 
 
-def build_command(module: str) -> list[str]:
+def build_module_command(module: str) -> list[str]:
     """Return the command that runs a module as a program, in the version of this process.
 
     The program does not import from its current directory. It must finish its imports before this process ends.
@@ -180,7 +182,7 @@ def build_command(module: str) -> list[str]:
 
 
 @cache
-def _write_archive(copy: _Copy, pid: int) -> str:
+def _write_archive(copy: _PackageCopy, pid: int) -> str:
     """Write the copy as a ZIP file in the memory of this process, and return the path by which its children read it."""
     import zipfile  # noqa: PLC0415 - seldom needed
 
@@ -191,11 +193,11 @@ def _write_archive(copy: _Copy, pid: int) -> str:
     return f"/proc/{pid}/fd/{descriptor}"
 
 
-def _find_copy() -> _Copy | None:
-    return next((each for each in sys.meta_path if isinstance(each, _Copy)), None)
+def _find_copy() -> _PackageCopy | None:
+    return next((each for each in sys.meta_path if isinstance(each, _PackageCopy)), None)
 
 
-def _list_files(directory: str) -> dict[str, _Stamp]:
+def _list_files(directory: str) -> dict[str, _FileStamp]:
     """Return the files below a directory, in the order of their relative names, without bytecode and editors' files."""
     found, waiting = {}, [""]
     while waiting:
@@ -203,27 +205,27 @@ def _list_files(directory: str) -> dict[str, _Stamp]:
         with os.scandir(f"{directory}/{start}") as entries:
             for entry in entries:
                 if entry.name.endswith((".py", ".json", ".html", ".css", ".js", ".svg")) and entry.name[0] != ".":
-                    found[start + entry.name] = _stamp(entry.stat())
+                    found[start + entry.name] = _build_stamp(entry.stat())
                 elif entry.name != "__pycache__" and entry.is_dir():
                     waiting.append(f"{start}{entry.name}/")
     return dict(sorted(found.items()))
 
 
-def _read_files(directory: str, names: dict[str, _Stamp]) -> Iterator[tuple[str, bytes]]:
+def _read_files(directory: str, names: dict[str, _FileStamp]) -> Iterator[tuple[str, bytes]]:
     for name in names:
         with open(f"{directory}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - there are hundreds
             yield name, file.read()
 
 
-def _stamp(status: os.stat_result) -> _Stamp:
+def _build_stamp(status: os.stat_result) -> _FileStamp:
     return status.st_ino, status.st_size, status.st_ctime_ns
 
 
-def _sum_stamps(stamps: dict[str, _Stamp]) -> int:
+def _compute_stamps_checksum(stamps: dict[str, _FileStamp]) -> int:
     return zlib.crc32(ascii(stamps).encode())
 
 
-def _sum_content(files: Iterator[tuple[str, bytes]]) -> int:
+def _compute_content_checksum(files: Iterator[tuple[str, bytes]]) -> int:
     checksum = 0
     for name, content in files:
         checksum = zlib.crc32(content, zlib.crc32(os.fsencode(name), checksum))

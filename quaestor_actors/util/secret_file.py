@@ -21,10 +21,10 @@ from quaestor_actors.util import bounded
 _log = logging.getLogger(__name__)
 
 _MAX_LINKS: Final = 40
-"""Linux follows no more; see path_resolution(7)."""
+"""The maximum number of symlinks that Linux follows in a path; see path_resolution(7)."""
 
 
-class Flaw(Flag):
+class FileFlaw(Flag):
     """A way in which a file differs from a regular file of this user with mode 600."""
 
     NONE = 0
@@ -41,33 +41,45 @@ class Flaw(Flag):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rules:
-    """What the flaws of one kind of file mean. Each flaw that is neither refused nor allowed gives a warning."""
+class SecretFileRules:
+    """The flaws that are refused or allowed for one kind of file. Any other flaw gives a warning."""
 
-    refused: Flaw = Flaw.NONE
-    allowed: Flaw = Flaw.NONE
+    refused_flaws: FileFlaw = FileFlaw.NONE
+    allowed_flaws: FileFlaw = FileFlaw.NONE
 
 
-_ALL: Final = ~Flaw.NONE
-_LINKS: Final = Flaw.LINK | Flaw.FOREIGN_LINK
-_SHARED: Final = Flaw.GROUP_ACCESS | Flaw.PUBLIC_READ | Flaw.PUBLIC_WRITE | Flaw.PUBLIC_EXECUTE
+_ALL_FLAWS: Final = ~FileFlaw.NONE
+_LINK_FLAWS: Final = FileFlaw.LINK | FileFlaw.FOREIGN_LINK
+_SHARED_ACCESS_FLAWS: Final = (
+    FileFlaw.GROUP_ACCESS | FileFlaw.PUBLIC_READ | FileFlaw.PUBLIC_WRITE | FileFlaw.PUBLIC_EXECUTE
+)
 
-PRIVATE: Final = Rules(refused=_ALL)
-"""`cookieFile`, `tokensFile` and `secretsFile`, when a configuration is read."""
-COOKIE: Final = Rules(refused=~Flaw.NO_OWNER_READ, allowed=Flaw.NO_OWNER_READ)
-"""A cookie, whenever it is used."""
-REPLACED: Final = Rules(refused=Flaw.FOREIGN_LINK | Flaw.FOREIGN_OWNER | Flaw.PUBLIC_WRITE)
-"""`tokensFile` and `secretsFile` in a running cluster. They keep working unless another user controls their content."""
-ENV_FILE: Final = Rules(refused=~_LINKS, allowed=Flaw.LINK)
-"""Releases usually link to a file that they share."""
-PASSWORD: Final = Rules(refused=_SHARED, allowed=Flaw.NO_OWNER_READ)
-"""`storePasswordFile`, when a configuration is read."""
-PASSWORD_IN_USE: Final = Rules(allowed=Flaw.NO_OWNER_READ)
-"""etcd's password at each login, also that of a group."""
-PRIVATE_KEY: Final = Rules(allowed=~(Flaw.FOREIGN_LINK | Flaw.FOREIGN_OWNER | Flaw.PUBLIC_READ | Flaw.PUBLIC_WRITE))
-"""certbot and Kubernetes renew keys behind links. systemd and Debian share root's keys by an ACL or a group."""
-UNCHECKED: Final = Rules(allowed=_ALL)
-"""Certificates, which are public, and files that are only compared or belong to another program."""
+PRIVATE_RULES: Final = SecretFileRules(refused_flaws=_ALL_FLAWS)
+"""The rules for `cookieFile`, `tokensFile` and `secretsFile`, when a configuration is read."""
+COOKIE_RULES: Final = SecretFileRules(refused_flaws=~FileFlaw.NO_OWNER_READ, allowed_flaws=FileFlaw.NO_OWNER_READ)
+"""The rules for a cookie, whenever it is used."""
+REPLACED_FILE_RULES: Final = SecretFileRules(
+    refused_flaws=FileFlaw.FOREIGN_LINK | FileFlaw.FOREIGN_OWNER | FileFlaw.PUBLIC_WRITE
+)
+"""The rules for `tokensFile` and `secretsFile` in a running cluster.
+
+These files keep working unless another user controls their content.
+"""
+ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_LINK_FLAWS, allowed_flaws=FileFlaw.LINK)
+"""The rules for an `envFile`. It may be a link, because releases usually link to a shared file."""
+PASSWORD_RULES: Final = SecretFileRules(refused_flaws=_SHARED_ACCESS_FLAWS, allowed_flaws=FileFlaw.NO_OWNER_READ)
+"""The rules for `storePasswordFile`, when a configuration is read."""
+PASSWORD_IN_USE_RULES: Final = SecretFileRules(allowed_flaws=FileFlaw.NO_OWNER_READ)
+"""The rules for etcd's password file at each login, also that of a group."""
+PRIVATE_KEY_RULES: Final = SecretFileRules(
+    allowed_flaws=~(FileFlaw.FOREIGN_LINK | FileFlaw.FOREIGN_OWNER | FileFlaw.PUBLIC_READ | FileFlaw.PUBLIC_WRITE)
+)
+"""The rules for a private key.
+
+certbot and Kubernetes renew keys behind links. systemd and Debian share root's keys by an ACL or a group.
+"""
+UNCHECKED_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
+"""The rules for public certificates, and for files that are only compared or are another program's."""
 
 
 class RefusedFileError(OSError):
@@ -80,48 +92,48 @@ class IrregularFileError(RefusedFileError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SecretFile:
-    """A file that was read."""
+    """The content and status of a secret file, with the warnings about it."""
 
     content: bytes = field(repr=False)
     status: os.stat_result
     warnings: tuple[str, ...]
-    """Each names the file and the remedy."""
+    """The warnings about the file's flaws. Each names the file and the remedy."""
 
 
-def read_secret_file(path: os.PathLike[str] | str, rules: Rules, *, max_bytes: int = -1) -> SecretFile:
+def read_secret_file(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_bytes: int = -1) -> SecretFile:
     """Read a file, or its first `max_bytes` bytes.
 
     Raises:
         RefusedFileError: it has a flaw that the rules refuse, or this user may not read it.
         OSError: it is missing, cannot be reached or read, or does not answer.
     """
-    return bounded.read(path, _check_and_read, os.fspath(path), rules, max_bytes)
+    return bounded.read_with_timeout(path, _check_and_read, os.fspath(path), rules, max_bytes)
 
 
-def _check_and_read(name: str, rules: Rules, max_bytes: int) -> SecretFile:
+def _check_and_read(name: str, rules: SecretFileRules, max_bytes: int) -> SecretFile:
     # O_PATH names a file without opening it. The file stays the same, whatever happens to its path.
     handle = os.open(name, os.O_PATH | os.O_NOFOLLOW)
     try:
         status = os.fstat(handle)
-        flaws: dict[Flaw, str] = {}
+        flaws: dict[FileFlaw, str] = {}
         if stat.S_ISLNK(status.st_mode):
             flaws |= _find_link_flaws(name)
-            _refuse(flaws, rules)
+            _raise_on_refused_flaw(flaws, rules)
             link, handle = handle, os.open(name, os.O_PATH)
             os.close(link)
             status = os.fstat(handle)
         if not stat.S_ISREG(status.st_mode):
             raise IrregularFileError(f"{name} is not a regular file; name the file itself")
         flaws |= _find_file_flaws(name, status, rules)
-        _refuse(flaws, rules)
-        content = _read(handle, name, max_bytes)
+        _raise_on_refused_flaw(flaws, rules)
+        content = _read_through_handle(handle, name, max_bytes)
     finally:
         os.close(handle)
-    warnings = dict.fromkeys(message for flaw, message in flaws.items() if flaw not in rules.allowed)
+    warnings = dict.fromkeys(message for flaw, message in flaws.items() if flaw not in rules.allowed_flaws)
     return SecretFile(content=content, status=status, warnings=tuple(warnings))
 
 
-def load_secret(path: os.PathLike[str] | str, rules: Rules, *, max_bytes: int = -1) -> bytes:
+def load_secret(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_bytes: int = -1) -> bytes:
     """Return the content of a file as `read_secret_file` does, and log each of its warnings once."""
     file = read_secret_file(path, rules, max_bytes=max_bytes)
     for warning in file.warnings:
@@ -140,46 +152,46 @@ def _warn_once(warning: str) -> None:
     _log.warning("%s", warning)
 
 
-def _find_link_flaws(name: str) -> Iterator[tuple[Flaw, str]]:
+def _find_link_flaws(name: str) -> Iterator[tuple[FileFlaw, str]]:
     """Yield the flaws of a link, and of each link to which it leads."""
     link = Path(name)
     for _ in range(_MAX_LINKS):
         if not link.is_symlink():
             return
         if link.lstat().st_uid in {0, os.geteuid()}:
-            yield Flaw.LINK, f"{name} is a link; name the file itself"
+            yield FileFlaw.LINK, f"{name} is a link; name the file itself"
         else:
             which = f"{name} is a link" if link == Path(name) else f"{name} leads to the link {link}"
-            yield Flaw.FOREIGN_LINK, f"{which} that belongs to another user; name the file itself"
+            yield FileFlaw.FOREIGN_LINK, f"{which} that belongs to another user; name the file itself"
         link = link.parent / link.readlink()
 
 
-def _find_file_flaws(name: str, status: os.stat_result, rules: Rules) -> Iterator[tuple[Flaw, str]]:
+def _find_file_flaws(name: str, status: os.stat_result, rules: SecretFileRules) -> Iterator[tuple[FileFlaw, str]]:
     quoted, mode = shlex.quote(name), status.st_mode
     if status.st_uid != os.geteuid():
-        flaw = Flaw.FOREIGN_OWNER if status.st_uid else Flaw.ROOT_OWNER
+        flaw = FileFlaw.FOREIGN_OWNER if status.st_uid else FileFlaw.ROOT_OWNER
         yield flaw, f"{name} belongs to another user; run as root: chown {os.geteuid()} {quoted}"
     for flaw, bits, access in (
-        (Flaw.GROUP_ACCESS, stat.S_IRWXG, "access"),
-        (Flaw.PUBLIC_READ, stat.S_IROTH, "read"),
-        (Flaw.PUBLIC_WRITE, stat.S_IWOTH, "overwrite"),
-        (Flaw.PUBLIC_EXECUTE, stat.S_IXOTH, "execute"),
+        (FileFlaw.GROUP_ACCESS, stat.S_IRWXG, "access"),
+        (FileFlaw.PUBLIC_READ, stat.S_IROTH, "read"),
+        (FileFlaw.PUBLIC_WRITE, stat.S_IWOTH, "overwrite"),
+        (FileFlaw.PUBLIC_EXECUTE, stat.S_IXOTH, "execute"),
     ):
-        if mode & bits and Flaw.GROUP_ACCESS in rules.allowed:
+        if mode & bits and FileFlaw.GROUP_ACCESS in rules.allowed_flaws:
             yield flaw, f"every user of this machine can {access} {name}; run: chmod o= {quoted}"
         elif mode & bits:
             yield flaw, f"users other than its owner can access {name}; run: chmod 600 {quoted}"
     if not mode & stat.S_IRUSR:
-        yield Flaw.NO_OWNER_READ, f"its owner cannot read {name}; run: chmod 600 {quoted}"
+        yield FileFlaw.NO_OWNER_READ, f"its owner cannot read {name}; run: chmod 600 {quoted}"
 
 
-def _refuse(flaws: dict[Flaw, str], rules: Rules) -> None:
+def _raise_on_refused_flaw(flaws: dict[FileFlaw, str], rules: SecretFileRules) -> None:
     for flaw, message in flaws.items():
-        if flaw in rules.refused:
+        if flaw in rules.refused_flaws:
             raise RefusedFileError(message)
 
 
-def _read(handle: int, name: str, max_bytes: int) -> bytes:
+def _read_through_handle(handle: int, name: str, max_bytes: int) -> bytes:
     try:
         # Without O_NONBLOCK, the holder of a lease on the file could delay this.
         descriptor = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)

@@ -15,5 +15,8 @@ SERVER_ERRORS = frozenset(
         grpc.StatusCode.DATA_LOSS,
     )
 )
-"""Those of OpenTelemetry (https://opentelemetry.io/docs/specs/semconv/rpc/grpc/), and RESOURCE_EXHAUSTED: a server
-without memory refuses each call at once, and would look idle."""
+"""The status codes that count as server failures: those of OpenTelemetry, and RESOURCE_EXHAUSTED.
+
+A server without memory refuses each call at once, and would look idle. OpenTelemetry's list is at
+https://opentelemetry.io/docs/specs/semconv/rpc/grpc/.
+"""

@@ -14,9 +14,9 @@ import os
 _P_PIDFD = 3
 _MFD_CLOEXEC, _MFD_NOEXEC_SEAL = 0x1, 0x8
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
-"""The numbers of the calls on all processors but Alpha and MIPS, for which no such Python is built."""
-_MEMFD_CREATE = {"x86_64": 319, "aarch64": 279, "ppc64le": 360}
-"""The number of the call by processor. glibc has a function for it only from 2.27 on."""
+"""The numbers of the calls on all CPUs but Alpha and MIPS, for which no such Python is built."""
+_MEMFD_CREATE_NUMBERS = {"x86_64": 319, "aarch64": 279, "ppc64le": 360}
+"""The number of the call by CPU architecture. glibc has a function for it only from 2.27 on."""
 
 
 def pidfd_open(pid: int) -> int:
@@ -26,7 +26,7 @@ def pidfd_open(pid: int) -> int:
         ProcessLookupError: no process has this pid. A thread may have it as its id.
     """
     try:
-        return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call("syscall", _PIDFD_OPEN, pid, 0)
+        return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call_libc("syscall", _PIDFD_OPEN, pid, 0)
     except OSError as error:
         # Which of these a thread's id gives depends on the kernel's version.
         if error.errno in {errno.EINVAL, errno.ENOENT}:
@@ -45,7 +45,7 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, number)
     else:
-        _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+        _call_libc("syscall", _PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
 def require_child(pidfd: int) -> None:
@@ -72,13 +72,13 @@ def _create_memfd(name: str, flags: int) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, flags)
     try:
-        return _call("memfd_create", os.fsencode(name), flags)
+        return _call_libc("memfd_create", os.fsencode(name), flags)
     except AttributeError:
         # The kernel answers -1 with ENOSYS.
-        return _call("syscall", _MEMFD_CREATE.get(os.uname().machine, -1), os.fsencode(name), flags)
+        return _call_libc("syscall", _MEMFD_CREATE_NUMBERS.get(os.uname().machine, -1), os.fsencode(name), flags)
 
 
-def _call(function: str, *arguments: int | bytes) -> int:
+def _call_libc(function: str, *arguments: int | bytes) -> int:
     """Call a function of the C library that returns -1 and sets errno when it fails.
 
     Raises:

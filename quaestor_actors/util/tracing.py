@@ -8,11 +8,11 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 Metadata = Iterable[tuple[str, str | bytes]]
 
-_INTERCEPTORS = "opentelemetry.instrumentation.grpc"
+_INSTRUMENTATION_MODULE = "opentelemetry.instrumentation.grpc"
 
 
-def trace_context() -> dict[str, str]:
-    """Return the headers by which another process continues the present trace; none without a trace."""
+def build_trace_headers() -> dict[str, str]:
+    """Return the headers by which another process continues the current trace; none without a trace."""
     if "opentelemetry.trace" not in sys.modules:
         return {}
     from opentelemetry.propagate import inject  # noqa: PLC0415 - see above, as in the other functions
@@ -24,8 +24,8 @@ def trace_context() -> dict[str, str]:
 
 
 @contextmanager
-def continued(context: Mapping[str, str]) -> Iterator[None]:
-    """Continue a trace of another process, by its `trace_context`."""
+def continue_trace(context: Mapping[str, str]) -> Iterator[None]:
+    """Continue a trace of another process, by its `build_trace_headers`."""
     if not context or "opentelemetry.trace" not in sys.modules:
         yield
         return
@@ -39,20 +39,20 @@ def continued(context: Mapping[str, str]) -> Iterator[None]:
         detach(token)
 
 
-def with_trace(metadata: Metadata | None) -> Metadata | None:
-    """Return the metadata of a call that begins `past_interceptors`."""
-    if _INTERCEPTORS not in sys.modules:
+def add_trace_metadata(metadata: Metadata | None) -> Metadata | None:
+    """Return metadata with the trace headers added, for a call that begins under `bypass_interceptors`."""
+    if _INSTRUMENTATION_MODULE not in sys.modules:
         return metadata
-    context = trace_context()
+    context = build_trace_headers()
     return (*((key, value) for key, value in metadata or () if key not in context), *context.items())
 
 
-def past_interceptors() -> AbstractContextManager[None]:
+def bypass_interceptors() -> AbstractContextManager[None]:
     """Begin a call with a stream of responses without the interceptor of OpenTelemetry, and so without a span.
 
     That interceptor returns a generator, which can neither be cancelled nor asked for its status.
     """
-    if _INTERCEPTORS not in sys.modules:
+    if _INSTRUMENTATION_MODULE not in sys.modules:
         return nullcontext()
     from opentelemetry.instrumentation.utils import suppress_instrumentation  # noqa: PLC0415
 

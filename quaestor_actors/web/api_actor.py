@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import listening
+from quaestor_actors.actors import port_listener
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.listening import Listening
 from quaestor_actors.actors.messages.api import StartApi
-from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
-from quaestor_actors.web.observer import Observer
+from quaestor_actors.web.observer import HostObserver
 
 if TYPE_CHECKING:
     from quaestor_actors.web.api.server import ApiServer
@@ -25,42 +25,44 @@ STOP_DEADLINE_S = 3.0
 
 
 class ApiActor(ProcessActor):
-    """Shell around `web.api.server`, and the owner of the host's observer."""
+    """The actor that runs `web.api.server` and owns the host's observer."""
 
     _server: ApiServer
-    _listening: Listening
-    _observer: Observer
+    _port_listener: PortListener
+    _observer: HostObserver
 
     def __init__(self) -> None:
-        """Begin empty; StartApi brings the specification."""
+        """Create the actor without a server; StartApi brings the specification."""
         super().__init__()
-        self._mailbox: Mailbox[Any] = self.outside.make(Mailbox)
-        self._loop = self.outside.make(LoopThread, name="api", on_crash=self._mailbox.post)
-        self._awaited: dict[str, Future[Any]] = {}
-        """The replies for which threads of the server wait, by the ids of their requests."""
-        self._is_looking = False
-        """The server's thread looks for the surroundings."""
+        self._mailbox: Mailbox[Any] = self.env.make(Mailbox)
+        self._loop = self.env.make(LoopThread, name="api", on_crash=self._mailbox.post)
+        self._pending_replies: dict[str, Future[Any]] = {}
+        """The futures of the replies for which the server's threads wait, by request id."""
+        self._is_collecting_facts = False
+        """Whether the server's thread is collecting the facts about this host."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root, and the replies to the server's requests."""
         match message:
             case StartApi():
                 self._start(message, sender)
-            case Stop():
+            case StopActor():
                 self._loop.call(self._server.stop()).result(STOP_DEADLINE_S)
                 self._loop.stop()
-                self.send(self.parent, Stopped(identity=self.identity))
+                self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
-            case _ if (awaited := self._awaited.pop(getattr(message, "request_id", ""), None)) is not None:
-                awaited.set_result(message)
+            case _ if (
+                pending_reply := self._pending_replies.pop(getattr(message, "request_id", ""), None)
+            ) is not None:
+                pending_reply.set_result(message)
             case _ if not self._observer.handle(message):
-                # The thread has waited for long enough, and has gone on.
+                # The thread that waited for this reply has timed out.
                 self.log.debug("a late %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Try to listen again, or let the observer work."""
-        if key == listening.WAKE_KEY:
-            self._listening.listen()
+        """Try to listen again, or pass the wakeup to the observer."""
+        if key == port_listener.WAKE_KEY:
+            self._port_listener.listen()
         else:
             self._observer.wake(key)
 
@@ -69,41 +71,41 @@ class ApiActor(ProcessActor):
 
     def _start(self, message: StartApi, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self.watch(self._mailbox.fd, self._pass_on)
+        self.watch(self._mailbox.fd, self._drain_mailbox)
         self._loop.start()
         # Only this process needs the server. The root imports this module, and all actors are forked from the root.
         from quaestor_actors.web.api.server import ApiServer
 
-        self._server = ApiServer(message, ask=self._ask)
-        self._listening = Listening(self, self._start_server, self._server.url)
-        self._listening.listen()
-        self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
-        self._observer = Observer(self, message.log_directory, self._look_around)
+        self._server = ApiServer(message, ask=self._ask_root)
+        self._port_listener = PortListener(self, self._start_server, self._server.url)
+        self._port_listener.listen()
+        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self._observer = HostObserver(self, message.log_directory, self._collect_host_facts)
 
-    def _look_around(self) -> None:
+    def _collect_host_facts(self) -> None:
         # The peers daemon may take seconds to answer.
-        if not self._is_looking:
-            self._is_looking = True
-            looking = self._loop.call(self._server.surroundings())
-            looking.add_done_callback(self._mailbox.post)
+        if not self._is_collecting_facts:
+            self._is_collecting_facts = True
+            facts_future = self._loop.call(self._server.collect_host_facts())
+            facts_future.add_done_callback(self._mailbox.post)
 
-    def _ask(self, request: Any, timeout_s: float) -> Any:
-        """On a thread of the server: send a request to the root, and return the reply; None: there was none in time."""
-        awaited = self._awaited[request.request_id] = Future[Any]()
+    def _ask_root(self, request: Any, timeout_s: float) -> Any:
+        """Send a request from a server thread to the root, and return the reply, or None after the timeout."""
+        pending_reply = self._pending_replies[request.request_id] = Future[Any]()
         self._mailbox.post(request)
         try:
-            return awaited.result(timeout_s)
+            return pending_reply.result(timeout_s)
         except TimeoutError:
             return None
         finally:
-            self._awaited.pop(request.request_id, None)
+            self._pending_replies.pop(request.request_id, None)
 
-    def _pass_on(self) -> None:
+    def _drain_mailbox(self) -> None:
         for item in self._mailbox.drain():
             if isinstance(item, BaseException):
                 raise item
             if isinstance(item, Future):
-                self._is_looking = False
+                self._is_collecting_facts = False
                 self._observer.handle(item.result())
             else:
                 self.send(self.parent, item)

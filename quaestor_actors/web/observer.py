@@ -1,7 +1,7 @@
 """The observer of a host, a part of the API's actor: it follows the tree, measures the members, and answers followers.
 
-A follower is the API of any host on which a page is open. Its request waits here until there is news, so a crash
-reaches it at once, without polling. Without followers the observer only writes the last hour.
+A follower is the API of any host on which a page is open. Its request waits here until there is an update, so it learns
+of a crash at once, without polling. Without followers the observer only writes the usage of the last hour.
 """
 
 from __future__ import annotations
@@ -15,132 +15,132 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.hosts import PassedOn
-from quaestor_actors.actors.messages.launcher import Changed, ClusterEnding
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.launcher import ClusterEnding, TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.observer import (
-    Measurement,
+    HostFacts,
+    HostMeasurement,
     ObservationRequest,
-    Surroundings,
     UsageReply,
     UsageRequest,
 )
 from quaestor_actors.actors.messages.status import FollowTree, StatusReply, StatusRequest
-from quaestor_actors.actors.messages.view import LoadView, loads_of_members
-from quaestor_actors.adapters.machine.host_usage import HostUsage, host_usage
+from quaestor_actors.actors.messages.view import LoadView, map_loads_to_members
+from quaestor_actors.adapters.machine.host_usage import HostUsage, measure_host_usage
 from quaestor_actors.adapters.members.session_usage import UsageMeter
-from quaestor_actors.adapters.records.usage_ring import STEP_S, Sample, read_samples, write_samples
-from quaestor_actors.core.hosts.selector import spelled
+from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, Sample, read_samples, write_samples
+from quaestor_actors.core.hosts.selector import match_spelling
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.web.observed_host import ObservedHost
 
-MEASURE_S = 3.0
+MEASURE_INTERVAL_S = 3.0
 """The time between two measurements while there are followers."""
-LOADS_S = 0.5
-"""How long a measurement waits for a balancer that hangs. Then it has no loads."""
-FOLLOWED_S = 10.0
-"""There are followers until this time after the last request."""
-REFRESH_S = 10.0
+LOADS_TIMEOUT_S = 0.5
+"""The time for which a measurement waits for a hanging balancer. After that, it has no loads."""
+FOLLOWER_TIMEOUT_S = 10.0
+"""The time after the last request for which the observer assumes that it has followers."""
+REFRESH_INTERVAL_S = 10.0
 """The time between two requests for the whole tree. The root does not report all changes, such as new coordinators."""
-REFRESH_PAUSE_S = 0.25
-"""The least time between them, while hundreds of agents change."""
+MIN_REFRESH_INTERVAL_S = 0.25
+"""The minimum time between two requests for the whole tree, for when hundreds of agents change."""
 
-_ID = "observer"
+_REQUEST_ID = "observer"
 
 
-class Observer:
-    """Shell around `ObservedHost`."""
+class HostObserver:
+    """Keeps an `ObservedHost` up to date, and answers the requests of its followers."""
 
-    def __init__(self, owner: TreeActor, logs: Path, look_around: Callable[[], None]) -> None:
+    def __init__(self, owner: TreeActor, logs: Path, collect_host_facts: Callable[[], None]) -> None:
         """Follow the tree.
 
         Args:
             owner: the actor, which has reported that it is ready. It calls `handle` and `wake`.
             logs: the cluster's log directory.
-            look_around: has another thread find the `Surroundings`, which then come as a message.
+            collect_host_facts: makes another thread collect the `HostFacts`, which then come as a message.
         """
-        self._owner, self._logs, self._look_around = owner, logs, look_around
+        self._owner, self._log_directory, self._collect_host_facts = owner, logs, collect_host_facts
         self._host = ObservedHost(os.urandom(8).hex())
-        self._waiting: list[tuple[ObservationRequest, ActorAddress]] = []
+        self._waiting_requests: list[tuple[ObservationRequest, ActorAddress]] = []
         self._followed_until = self._refreshed_at = -math.inf
-        self._is_outdated = True
-        """The tree may have changed while there was no follower."""
+        self._is_tree_outdated = True
+        """Whether the tree may have changed while there was no follower."""
         self._awaits_loads = False
         self._meter = UsageMeter()
-        self._machine: tuple[float, HostUsage] | None = None
+        self._last_host_usage: tuple[float, HostUsage] | None = None
         """The last measurement of the machine, with its time."""
-        self._step: float | None = None
-        """The last step of the hour that was written."""
-        self._write_fault = ""
+        self._last_written_step: float | None = None
+        """The number of the last time step for which usage samples were written."""
+        self._last_write_error = ""
         owner.send(owner.parent, FollowTree(name=owner.identity.name))
-        owner.wake_at("measure", self._now + MEASURE_S)
+        owner.wake_at("measure", self._now + MEASURE_INTERVAL_S)
 
     def handle(self, message: Any) -> bool:
         """Handle a message; return whether it is one for the observer."""
         match message:
-            case PassedOn(request=ObservationRequest() as request):
-                self._follow(request, message.reply_to)
-            case PassedOn(request=UsageRequest() as request):
-                self._owner.send(message.reply_to, self._last_hour(request))
-            case StatusReply() if message.request_id in {"", _ID}:
-                self._host.take_tree(message.tree)
-                self._is_outdated = False
-            case Changed():
-                self._host.take_members(message.members, gone=message.gone)
+            case ForwardedRequest(request=ObservationRequest() as request):
+                self._add_follower_request(request, message.reply_to)
+            case ForwardedRequest(request=UsageRequest() as request):
+                self._owner.send(message.reply_to, self._read_usage_history(request))
+            case StatusReply() if message.request_id in {"", _REQUEST_ID}:
+                self._host.update_tree(message.tree)
+                self._is_tree_outdated = False
+            case TreeChanged():
+                self._host.update_members(message.members, removed_names=message.removed_members)
                 is_more = message.agents or message.actors or message.registry or message.configuration
-                if is_more and self._is_followed:
-                    self._owner.wake_at("refresh", self._refreshed_at + REFRESH_PAUSE_S)
-            case LoadsReply() if message.request_id == _ID:
-                self._measure(message.loads)
-            case Surroundings():
-                self._host.take_surroundings(message)
+                if is_more and self._has_followers:
+                    self._owner.wake_at("refresh", self._refreshed_at + MIN_REFRESH_INTERVAL_S)
+            case LoadsReply() if message.request_id == _REQUEST_ID:
+                self._finish_measurement(message.loads)
+            case HostFacts():
+                self._host.update_host_facts(message)
             case _:
                 return isinstance(message, ClusterEnding)
-        self._answer()
+        self._answer_followers()
         return True
 
     def wake(self, key: str) -> None:
         """Ask for the tree, begin a measurement, or end one without loads."""
         if key == "refresh":
-            self._refresh()
+            self._refresh_tree()
         elif self._awaits_loads:
-            self._measure(())
-            self._answer()
+            self._finish_measurement(())
+            self._answer_followers()
         else:
             self._begin_measurement()
 
     @property
     def _now(self) -> float:
-        return self._owner.outside.clock()
+        return self._owner.env.clock()
 
     @property
-    def _is_followed(self) -> bool:
+    def _has_followers(self) -> bool:
         return self._now < self._followed_until
 
     # Followers
 
-    def _follow(self, request: ObservationRequest, reply_to: ActorAddress) -> None:
-        is_first = not self._is_followed
-        self._followed_until = self._now + FOLLOWED_S
-        self._waiting.append((request, reply_to))
+    def _add_follower_request(self, request: ObservationRequest, reply_to: ActorAddress) -> None:
+        is_first = not self._has_followers
+        self._followed_until = self._now + FOLLOWER_TIMEOUT_S
+        self._waiting_requests.append((request, reply_to))
         if is_first:
-            self._is_outdated = True
+            self._is_tree_outdated = True
             self._begin_measurement()
-            self._refresh()
+            self._refresh_tree()
 
-    def _refresh(self) -> None:
-        if self._is_followed:
+    def _refresh_tree(self) -> None:
+        if self._has_followers:
             self._refreshed_at = self._now
-            self._owner.send(self._owner.parent, StatusRequest(request_id=_ID))
-            self._owner.wake_at("refresh", self._now + REFRESH_S)
+            self._owner.send(self._owner.parent, StatusRequest(request_id=_REQUEST_ID))
+            self._owner.wake_at("refresh", self._now + REFRESH_INTERVAL_S)
 
-    def _answer(self) -> None:
-        if self._is_outdated:
+    def _answer_followers(self) -> None:
+        if self._is_tree_outdated:
             return
-        waiting, self._waiting = self._waiting, []
+        waiting, self._waiting_requests = self._waiting_requests, []
         for request, reply_to in waiting:
-            if (reply := self._host.reply_to(request)) is None:
-                self._waiting.append((request, reply_to))
+            if (reply := self._host.build_reply(request)) is None:
+                self._waiting_requests.append((request, reply_to))
             else:
                 self._owner.send(reply_to, reply)
 
@@ -148,12 +148,12 @@ class Observer:
 
     def _begin_measurement(self) -> None:
         self._awaits_loads = True
-        self._owner.send(self._owner.parent, LoadsRequest(request_id=_ID))
-        self._owner.wake_at("measure", self._now + LOADS_S)
-        if self._is_followed:
-            self._look_around()
+        self._owner.send(self._owner.parent, LoadsRequest(request_id=_REQUEST_ID))
+        self._owner.wake_at("measure", self._now + LOADS_TIMEOUT_S)
+        if self._has_followers:
+            self._collect_host_facts()
 
-    def _measure(self, loads: tuple[LoadView, ...]) -> None:
+    def _finish_measurement(self, loads: tuple[LoadView, ...]) -> None:
         if not self._awaits_loads:
             return
         self._awaits_loads = False
@@ -162,42 +162,46 @@ class Observer:
             (names[pid], None if each.cpu_percent is None else round(each.cpu_percent, 1), each.memory_bytes)
             for pid, each in self._meter.measure(names).items()
         )
-        now, machine = self._now, host_usage()
-        before, self._machine = self._machine, (now, machine)
+        now, machine = self._now, measure_host_usage()
+        before, self._last_host_usage = self._last_host_usage, (now, machine)
         busy = None if before is None else (machine.cpu_s - before[1].cpu_s) / (now - before[0]) / machine.cpus
-        measurement = Measurement(
+        measurement = HostMeasurement(
             at=now,
             members=members,
             loads=loads,
             cpu_percent=None if busy is None else round(100 * min(busy, 1.0), 1),
             memory_percent=round(100 * (1 - machine.available_bytes / machine.memory_bytes), 1),
         )
-        self._host.take_measurement(measurement)
-        at = self._owner.outside.wall_clock()
-        if at // STEP_S != self._step:
-            self._step = at // STEP_S
-            self._write(at, measurement)
-        self._owner.wake_at("measure", now + (MEASURE_S if self._is_followed else STEP_S - at % STEP_S))
+        self._host.update_measurement(measurement)
+        at = self._owner.env.wall_clock()
+        if at // SAMPLE_INTERVAL_S != self._last_written_step:
+            self._last_written_step = at // SAMPLE_INTERVAL_S
+            self._write_usage_samples(at, measurement)
+        self._owner.wake_at(
+            "measure", now + (MEASURE_INTERVAL_S if self._has_followers else SAMPLE_INTERVAL_S - at % SAMPLE_INTERVAL_S)
+        )
 
-    # The last hour
+    # Usage history of the last hour
 
-    def _write(self, at: float, measurement: Measurement) -> None:
-        loads = loads_of_members(self._host.members.values(), measurement.loads)
+    def _write_usage_samples(self, at: float, measurement: HostMeasurement) -> None:
+        loads = map_loads_to_members(self._host.members.values(), measurement.loads)
         samples: dict[str, Sample] = {name: (cpu, size, loads.get(name)) for name, cpu, size in measurement.members}
         try:
-            write_samples(self._logs, at, samples)
+            write_samples(self._log_directory, at, samples)
         except OSError as error:
-            if str(error.strerror) != self._write_fault:
-                self._write_fault = str(error.strerror)
-                self._owner.log.warning("the last hour of members is not written to %s: %s", self._logs, error.strerror)
+            if str(error.strerror) != self._last_write_error:
+                self._last_write_error = str(error.strerror)
+                self._owner.log.warning(
+                    "the last hour of members is not written to %s: %s", self._log_directory, error.strerror
+                )
         else:
-            self._write_fault = ""
+            self._last_write_error = ""
 
-    def _last_hour(self, request: UsageRequest) -> UsageReply:
-        member = spelled(request.member, self._host.members)
-        now = self._owner.outside.wall_clock()
+    def _read_usage_history(self, request: UsageRequest) -> UsageReply:
+        member = match_spelling(request.member, self._host.members)
+        now = self._owner.env.wall_clock()
         try:
-            samples = tuple((now - at, *sample) for at, sample in read_samples(self._logs, member, now))
+            samples = tuple((now - at, *sample) for at, sample in read_samples(self._log_directory, member, now))
         except UnresponsiveError as error:
             return UsageReply(request_id=request.request_id, refusal=str(error))
         is_known = samples or member in self._host.members

@@ -17,7 +17,7 @@ class Cancellation:
     def __init__(self) -> None:
         """Start; the request has not been cancelled."""
         self.requested = threading.Event()
-        """Set when the request should end. Check it between the steps of the work, or wait for it."""
+        """An event that is set when the request should end. Check it between steps of the work, or wait for it."""
         self._lock = threading.Lock()
         self._listeners: list[Callable[[], object]] = []
 
@@ -42,7 +42,7 @@ class Cancellation:
             listener()
 
 
-class _Running:
+class _RunningRequest:
     """A registered request, with its user and environment."""
 
     def __init__(self, *, user_name: str, environment: str, service_name: str) -> None:
@@ -50,7 +50,7 @@ class _Running:
         self._owner = (user_name, environment)
         self._service_name = service_name
 
-    def is_meant_by(self, request: process_admin_pb2.CancelRequest) -> bool:
+    def matches(self, request: process_admin_pb2.CancelRequest) -> bool:
         is_of_service = not (self._service_name and request.service_name) or (
             self._service_name == request.service_name
         )
@@ -70,7 +70,7 @@ class CancellableRequests:
     def __init__(self) -> None:
         """Start without requests."""
         self._lock = threading.Lock()
-        self._running: set[_Running] = set()
+        self._running_requests: set[_RunningRequest] = set()
 
     @contextmanager
     def register(self, user_name: str, environment: str, *, service_name: str = "") -> Iterator[Cancellation]:
@@ -81,14 +81,14 @@ class CancellableRequests:
             environment: The environment of the request, any name that the service chooses; compared exactly.
             service_name: The service that was called; empty: any service of this server.
         """
-        running = _Running(user_name=user_name, environment=environment, service_name=service_name)
+        running = _RunningRequest(user_name=user_name, environment=environment, service_name=service_name)
         with self._lock:
-            self._running.add(running)
+            self._running_requests.add(running)
         try:
             yield running.cancellation
         finally:
             with self._lock:
-                self._running.remove(running)
+                self._running_requests.remove(running)
 
     def cancel(self, request: process_admin_pb2.CancelRequest) -> bool:
         """Cancel all matching requests; return whether there was one.
@@ -96,10 +96,10 @@ class CancellableRequests:
         User name and environment must be equal, and also the service name if both sides have one.
         """
         with self._lock:
-            meant = [running.cancellation for running in self._running if running.is_meant_by(request)]
-        for cancellation in meant:
+            cancellations = [running.cancellation for running in self._running_requests if running.matches(request)]
+        for cancellation in cancellations:
             cancellation.request()
-        return bool(meant)
+        return bool(cancellations)
 
 
 class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):

@@ -10,18 +10,18 @@ import grpc
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import ORCA_SERVICE, OrcaTrailer
-from quaestor_actors.worker.own_threads import OnThreads, threads_of
+from quaestor_actors.worker.own_threads import BehaviourWithPool, get_dedicated_pool
 from quaestor_actors.worker.results import CallResult
 
 CONTROL_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
-"""gRPC's own services."""
+"""The package prefixes of gRPC's own services."""
 
 CONTROL_SERVICES = frozenset(
     service.full_name
     for file in (load_reporting_pb2.DESCRIPTOR, process_admin_pb2.DESCRIPTOR)
     for service in file.services_by_name.values()
 ) | {ORCA_SERVICE}
-"""The services of quaestor, and watching clients: they are not load."""
+"""The services of quaestor, and ORCA's. Their calls do not count as load."""
 
 
 class CountedMethods:
@@ -41,7 +41,7 @@ class CountedMethods:
             raise TypeError(f"methods must be a collection of names, got the string {methods!r}")
         self._methods = None if methods is None else frozenset(methods)
 
-    def has(self, method: str) -> bool:
+    def includes(self, method: str) -> bool:
         """Return whether calls of a method (`/package.Service/Method`) count."""
         service = method.removeprefix("/").rpartition("/")[0]
         if self._methods is not None:
@@ -75,16 +75,16 @@ class CountRequests(grpc.ServerInterceptor):
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its method returns."""
         handler = continuation(handler_call_details)
-        if not self._methods.has(handler_call_details.method):
+        if not self._methods.includes(handler_call_details.method):
             return handler
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
             self._load.add_failure()
             return None
-        return counted(handler, _ReportedCount(self._load, self._trailer))
+        return wrap_with_counting(handler, _LoadReportingRequest(self._load, self._trailer))
 
 
-class Counter(Protocol):
+class RequestCounter(Protocol):
     """Counts running requests, like `ServiceLoad`."""
 
     def start_request(self) -> None:
@@ -94,13 +94,13 @@ class Counter(Protocol):
         """Remove one request."""
 
 
-class Count:
+class CountedRequest:
     """One request, counted from now until `end` or until this object is deleted.
 
-    gRPC does not report calls that end before their turn comes. It only drops the function that it would have called.
+    gRPC does not report calls that end before they get a thread. It only drops the function that it would have called.
     """
 
-    def __init__(self, counter: Counter) -> None:
+    def __init__(self, counter: RequestCounter) -> None:
         """Start counting the request."""
         self._is_over = False
         self._counter = counter
@@ -114,7 +114,7 @@ class Count:
         self._counter.end_request()
 
     def begin_call(self, _context: grpc.ServicerContext) -> None:
-        """Take that the request's method begins."""
+        """Do nothing when the request's method begins. Subclasses override this."""
 
     def end_call(self, _context: grpc.ServicerContext, *, has_raised: bool) -> None:  # noqa: ARG002 - for subclasses
         """Stop counting the request, because its method has returned or raised."""
@@ -124,8 +124,8 @@ class Count:
         self.end()
 
 
-class _ReportedCount(Count):
-    """One request, whose response tells the load."""
+class _LoadReportingRequest(CountedRequest):
+    """A counted request whose response carries the load in a trailer."""
 
     def __init__(self, load: ServiceLoad, trailer: OrcaTrailer) -> None:
         super().__init__(load)
@@ -136,8 +136,8 @@ class _ReportedCount(Count):
     def begin_call(self, context: grpc.ServicerContext) -> None:
         result = self._result = CallResult(self._load, context.time_remaining())
         # A method that hangs never ends its call.
-        if result.has_deadline and not context.add_callback(result.count_departure):
-            result.count_departure()
+        if result.has_deadline and not context.add_callback(result.count_client_disconnect):
+            result.count_client_disconnect()
 
     def end_call(self, context: grpc.ServicerContext, *, has_raised: bool) -> None:
         try:
@@ -154,13 +154,15 @@ class _ReportedCount(Count):
             context.set_trailing_metadata((*(metadata or ()), *report))
 
 
-def counted(handler: grpc.RpcMethodHandler[Any, Any], count: Count) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return the same method for one call, which counts until the method returns."""
-    wrap = _stream if handler.response_streaming else _answer
-    return with_behaviour(handler, wrap(behaviour_of(handler), count))
+def wrap_with_counting(
+    handler: grpc.RpcMethodHandler[Any, Any], count: CountedRequest
+) -> grpc.RpcMethodHandler[Any, Any]:
+    """Return a handler for one call that counts the request until the method returns."""
+    wrap = _wrap_stream_response if handler.response_streaming else _wrap_unary_response
+    return with_behaviour(handler, wrap(get_behaviour(handler), count))
 
 
-def _answer(behaviour: Callable[..., Any], count: Count) -> Callable[..., Any]:
+def _wrap_unary_response(behaviour: Callable[..., Any], count: CountedRequest) -> Callable[..., Any]:
     def answer(request: Any, context: grpc.ServicerContext) -> Any:
         has_raised = False
         try:
@@ -175,7 +177,7 @@ def _answer(behaviour: Callable[..., Any], count: Count) -> Callable[..., Any]:
     return answer
 
 
-def _stream(behaviour: Callable[..., Any], count: Count) -> Callable[..., Any]:
+def _wrap_stream_response(behaviour: Callable[..., Any], count: CountedRequest) -> Callable[..., Any]:
     def answers(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
         # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
         has_raised = False
@@ -191,9 +193,9 @@ def _stream(behaviour: Callable[..., Any], count: Count) -> Callable[..., Any]:
     return answers
 
 
-def behaviour_of(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any]:
+def get_behaviour(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any]:
     """Return the function of a method of any of the four kinds."""
-    name, _ = _KINDS[_kind_of(handler)]
+    name, _ = _HANDLER_KINDS[_get_streaming_flags(handler)]
     behaviour: Callable[..., Any] = getattr(handler, name)
     return behaviour
 
@@ -202,20 +204,20 @@ def with_behaviour(
     handler: grpc.RpcMethodHandler[Any, Any], behaviour: Callable[..., Any]
 ) -> grpc.RpcMethodHandler[Any, Any]:
     """Return the same method with another function, which runs on the same threads."""
-    threads = threads_of(behaviour_of(handler))
-    _, make = _KINDS[_kind_of(handler)]
+    threads = get_dedicated_pool(get_behaviour(handler))
+    _, make = _HANDLER_KINDS[_get_streaming_flags(handler)]
     return make(
-        behaviour if threads is None else OnThreads(behaviour, threads),
+        behaviour if threads is None else BehaviourWithPool(behaviour, threads),
         request_deserializer=handler.request_deserializer,
         response_serializer=handler.response_serializer,
     )
 
 
-def _kind_of(handler: grpc.RpcMethodHandler[Any, Any]) -> tuple[bool, bool]:
+def _get_streaming_flags(handler: grpc.RpcMethodHandler[Any, Any]) -> tuple[bool, bool]:
     return bool(handler.request_streaming), bool(handler.response_streaming)
 
 
-_KINDS: dict[tuple[bool, bool], tuple[str, Callable[..., grpc.RpcMethodHandler[Any, Any]]]] = {
+_HANDLER_KINDS: dict[tuple[bool, bool], tuple[str, Callable[..., grpc.RpcMethodHandler[Any, Any]]]] = {
     (False, False): ("unary_unary", grpc.unary_unary_rpc_method_handler),
     (False, True): ("unary_stream", grpc.unary_stream_rpc_method_handler),
     (True, False): ("stream_unary", grpc.stream_unary_rpc_method_handler),

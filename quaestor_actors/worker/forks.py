@@ -12,7 +12,7 @@ import signal
 import threading
 
 
-class _Forks:
+class _ForkSignalGuard:
     """Resets the signal handling of each child."""
 
     def __init__(self) -> None:
@@ -20,30 +20,32 @@ class _Forks:
         """The server's handler of SIGTERM; None: no server has started in this process."""
         self._masks: dict[int, set[int | signal.Signals]] = {}
         """The signals that each forking thread had blocked before."""
-        os.register_at_fork(before=self._block, after_in_parent=self._unblock, after_in_child=self._reset)
+        os.register_at_fork(
+            before=self._block_signals, after_in_parent=self._restore_signal_mask, after_in_child=self._reset_in_child
+        )
 
-    def _block(self) -> None:
+    def _block_signals(self) -> None:
         # The parent may signal the child before the child has run any code. That signal has to wait for the reset.
         if self.handler is not None:
             self._masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
 
-    def _unblock(self) -> None:
+    def _restore_signal_mask(self) -> None:
         if (mask := self._masks.pop(threading.get_ident(), None)) is not None:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-    def _reset(self) -> None:
+    def _reset_in_child(self) -> None:
         if self.handler is not None:
             signal.set_wakeup_fd(-1)
             # A handler that the program has installed since then is its own matter.
             if signal.getsignal(signal.SIGTERM) is self.handler:
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
             self.handler = None
-        self._unblock()
+        self._restore_signal_mask()
 
 
-_forks = _Forks()
+_fork_guard = _ForkSignalGuard()
 
 
 def keep_signals_from_children() -> None:
-    """Let no child inherit the present handler of SIGTERM, or the wake-up descriptor."""
-    _forks.handler = signal.getsignal(signal.SIGTERM)
+    """Let no child inherit the current handler of SIGTERM, or the wake-up descriptor."""
+    _fork_guard.handler = signal.getsignal(signal.SIGTERM)

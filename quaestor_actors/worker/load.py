@@ -20,13 +20,15 @@ EPOCH_TICKS = 621_355_968_000_000_000
 MAX_COUNT = 2**31 - 1
 """The largest int32, the type in the report."""
 
-COMPUTE = -1.0
+UNKNOWN_LOAD_RATE = -1.0
 """The known load rate of a service without its own figure: the balancer computes one from the counts."""
 
 NOTICEABLE_UTILIZATION = 0.02
 NOTICEABLE_MEMORY_PERCENT = 2.0
-"""Smaller differences from the last report do not count as a change, because the figures of an idle machine always
-vary a little."""
+"""The smallest difference in memory usage from the last report that counts as a change.
+
+The figures of an idle machine always vary a little.
+"""
 
 
 class ServiceLoad:
@@ -53,7 +55,7 @@ class ServiceLoad:
         Args:
             request_capacity: Requests that the service can work on at once; 0: the balancer sends it no clients.
             current_requests: Requests that are already running.
-            server_utilization: Utilisation of the machine's processors, 0 to 1.
+            server_utilization: Utilisation of the machine's CPUs, 0 to 1.
             server_memory_usage_percent: Memory usage of the machine, 0 to 100; -1: unknown.
             machine: Measures the two numbers above at each report. Use a `quaestor_actors.worker.Machine`, or another
                 quick and thread-safe callable. None: the numbers are those given here and set later.
@@ -70,11 +72,11 @@ class ServiceLoad:
         self._machine = machine
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._changed_ticks = 0
-        self._known_load_rate = COMPUTE
+        self._known_load_rate = UNKNOWN_LOAD_RATE
         self._capacity = request_capacity
-        self._current = current_requests
-        self._started = 0
-        self._answered = 0
+        self._current_requests = current_requests
+        self._started_requests = 0
+        self._answered_requests = 0
         self._meter = ThroughputMeter()
         self.reports_orca = False
         """Whether each response to a client carries the load by ORCA. `CountRequests` sets it."""
@@ -101,10 +103,10 @@ class ServiceLoad:
         with self._lock:
             if rate == self._known_load_rate:
                 return
-            self._pass_time()
+            self._advance_meter()
             self._known_load_rate = rate
-            listeners = self._touch()
-        _tell(listeners)
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     @property
     def request_capacity(self) -> int:
@@ -118,25 +120,25 @@ class ServiceLoad:
         with self._lock:
             if capacity == self._capacity:
                 return
-            self._pass_time()
+            self._advance_meter()
             self._capacity = capacity
-            listeners = self._touch()
-        _tell(listeners)
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     @property
     def current_requests(self) -> int:
         """The number of running requests."""
         with self._lock:
-            return self._current
+            return self._current_requests
 
     def start_request(self) -> None:
         """Add a running request; `end_request` must follow."""
         with self._lock:
-            self._pass_time()
-            self._current += 1
-            self._started += 1
-            listeners = self._touch()
-        _tell(listeners)
+            self._advance_meter()
+            self._current_requests += 1
+            self._started_requests += 1
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     def end_request(self) -> None:
         """Remove a running request.
@@ -145,26 +147,26 @@ class ServiceLoad:
             ValueError: More requests ended than started.
         """
         with self._lock:
-            if self._current == 0:
+            if self._current_requests == 0:
                 raise ValueError("a request ended that never started")
-            self._pass_time()
-            self._meter.ended += 1
-            self._current -= 1
-            listeners = self._touch()
-        _tell(listeners)
+            self._advance_meter()
+            self._meter.ended_requests += 1
+            self._current_requests -= 1
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     def add_failure(self) -> None:
-        """Tell that a request failed, and not because of its client; `end_request` counts it as ended."""
+        """Record that a request failed, and not because of its client; `end_request` counts it as ended."""
         with self._lock:
-            self._meter.failed += 1
+            self._meter.failed_requests += 1
             # The request may never end.
-            listeners = self._touch()
-        _tell(listeners)
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     def add_answer(self) -> None:
-        """Tell that a request has ended with OK, or with an error of its client. `CountRequests` calls this."""
+        """Record that a request has ended with OK, or with an error of its client. `CountRequests` calls this."""
         with self._lock:
-            self._answered += 1
+            self._answered_requests += 1
 
     @contextmanager
     def request(self) -> Iterator[None]:
@@ -189,8 +191,8 @@ class ServiceLoad:
                 return
             self._utilization = utilization
             self._memory_percent = memory_usage_percent
-            listeners = self._touch()
-        _tell(listeners)
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     def measure_throughput(self) -> Throughput | None:
         """Return how fast the service has worked lately; None: there were too few requests.
@@ -198,7 +200,7 @@ class ServiceLoad:
         The service's own figure, if set, takes the place of the counts.
         """
         with self._lock:
-            self._pass_time()
+            self._advance_meter()
             return self._meter.measure()
 
     def on_change(self, listener: Callable[[], None]) -> Callable[[], None]:
@@ -216,18 +218,18 @@ class ServiceLoad:
 
         return end
 
-    def _pass_time(self) -> None:
+    def _advance_meter(self) -> None:
         """Measure the time until now, while holding the lock, before the load or the capacity changes."""
         known = self._known_load_rate
-        running = self._current if known < 0 else known * self._capacity
-        self._meter.pass_time(monotonic(), running=running, capacity=self._capacity)
+        running = self._current_requests if known < 0 else known * self._capacity
+        self._meter.advance_to(monotonic(), running=running, capacity=self._capacity)
 
-    def _touch(self) -> tuple[Callable[[], None], ...]:
+    def _record_change(self) -> tuple[Callable[[], None], ...]:
         """Record the time of a change while holding the lock; return the listeners to notify without it."""
         self._changed_ticks = EPOCH_TICKS + int(self._clock() * TICKS_PER_SECOND)
         return self._listeners
 
-    def _measure(self) -> None:
+    def _measure_machine(self) -> None:
         if self._machine is None:
             return
         usage = self._machine()
@@ -239,31 +241,31 @@ class ServiceLoad:
             if not is_noticeable:
                 return
             self._utilization, self._memory_percent = usage.utilization, usage.memory_percent
-            listeners = self._touch()
-        _tell(listeners)
+            listeners = self._record_change()
+        _notify_listeners(listeners)
 
     def report(self) -> load_reporting_pb2.LoadReportResponse:
-        """Return the present load as a message."""
-        self._measure()
+        """Return the current load as a message."""
+        self._measure_machine()
         with self._lock:
             return load_reporting_pb2.LoadReportResponse(
                 timestamp_ticks=self._changed_ticks,
                 known_load_rate=self._known_load_rate,
                 server_stats=load_reporting_pb2.ServerStats(
                     request_capacity=self._capacity,
-                    current_requests=self._current,
+                    current_requests=self._current_requests,
                     server_utilization=self._utilization,
                     server_memory_usage_percent=self._memory_percent,
                 ),
-                started_requests=self._started,
+                started_requests=self._started_requests,
                 reports_orca=self.reports_orca,
                 # Without `CountRequests`, its clients count the results.
-                failed_requests=self._meter.failed if self.reports_orca else None,
-                answered_requests=self._answered,
+                failed_requests=self._meter.failed_requests if self.reports_orca else None,
+                answered_requests=self._answered_requests,
             )
 
 
-def _tell(listeners: tuple[Callable[[], None], ...]) -> None:
+def _notify_listeners(listeners: tuple[Callable[[], None], ...]) -> None:
     for listener in listeners:
         listener()
 

@@ -1,4 +1,4 @@
-"""The processor and memory usage of the machine."""
+"""The CPU and memory usage of the machine."""
 
 from __future__ import annotations
 
@@ -10,16 +10,18 @@ from dataclasses import dataclass
 from quaestor_actors.errors import OperationError
 
 MIN_PERIOD_S = 1.0
-"""Shorter periods would be inaccurate, because the kernel counts processor time in ticks of 10 ms, and too
-expensive."""
+"""The shortest time between two measurements.
+
+Shorter periods would be too expensive, and inaccurate, because the kernel counts CPU time in ticks of 10 ms.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineUsage:
-    """One measurement."""
+    """One measurement of the machine's CPU and memory usage."""
 
     utilization: float
-    """Utilisation of all processors together, 0 to 1."""
+    """Utilisation of all CPUs together, 0 to 1."""
     memory_percent: float
     """Memory usage, 0 to 100."""
 
@@ -49,7 +51,7 @@ class Machine:
         self._clock = clock
         self._lock = threading.Lock()
         self._measured_at = clock()
-        self._busy_s, self._total_s = self._processor_time()
+        self._busy_s, self._total_s = self._read_cpu_times()
         self._usage = MachineUsage(utilization=0.0, memory_percent=psutil.virtual_memory().percent)
 
     def __call__(self) -> MachineUsage:
@@ -62,14 +64,14 @@ class Machine:
             return self._usage
 
     def _measure(self) -> MachineUsage:
-        busy_s, total_s = self._processor_time()
+        busy_s, total_s = self._read_cpu_times()
         period_s = total_s - self._total_s
         # The kernel's idle times can decrease a little.
         utilization = min(1.0, max(0.0, (busy_s - self._busy_s) / period_s)) if period_s > 0 else 0.0
         self._busy_s, self._total_s = busy_s, total_s
         return MachineUsage(utilization=utilization, memory_percent=self._psutil.virtual_memory().percent)
 
-    def _processor_time(self) -> tuple[float, float]:
+    def _read_cpu_times(self) -> tuple[float, float]:
         times = self._psutil.cpu_times()
         # Linux already includes the time of guests in user time.
         total_s = sum(times) - times.guest - times.guest_nice

@@ -1,6 +1,7 @@
 """ORCA: a service tells gRPC's own clients how fast it works, and they send it requests accordingly.
 
-A client computes the weight of a server as requests per second / utilization: https://github.com/grpc/proposal/blob/master/A58-client-side-weighted-round-robin-lb-policy.md
+A client computes the weight of a server as requests per second / utilization:
+https://github.com/grpc/proposal/blob/master/A58-client-side-weighted-round-robin-lb-policy.md
 """
 
 from __future__ import annotations
@@ -19,19 +20,19 @@ import grpc
 from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.worker.load import ServiceLoad
 
-TRAILER = "endpoint-load-metrics-bin"
+TRAILER_KEY = "endpoint-load-metrics-bin"
 """The key in the trailing metadata: https://github.com/grpc/proposal/blob/master/A51-custom-backend-metrics.md"""
 
 ORCA_SERVICE = "xds.service.orca.v3.OpenRcaService"
 
-REFRESH_S = 0.1
-"""How often a report is made anew. A client also gets reports out of band at most this often."""
+REFRESH_INTERVAL_S = 0.1
+"""The seconds between two rebuilds of a report, and the minimum between two out-of-band reports."""
 
 MAX_SENDERS = 16
-"""Threads that send reports out of band. Only a client that takes none for a long time occupies one."""
+"""The most threads that send out-of-band reports. Only a client that does not read occupies one for long."""
 
 
-def orca_report(loads: Collection[ServiceLoad]) -> bytes:
+def build_orca_report(loads: Collection[ServiceLoad]) -> bytes:
     """Return the report of the services of one server together; empty: they had too few requests."""
     capacity = sum(load.request_capacity for load in loads)
     measured = [throughput for load in loads if load.reports_orca and (throughput := load.measure_throughput())]
@@ -57,19 +58,19 @@ class OrcaTrailer:
     def __call__(self) -> tuple[tuple[str, bytes], ...]:
         """Return the metadata; empty: there is nothing to report."""
         now = monotonic()
-        if now - self._made_at >= REFRESH_S:
+        if now - self._made_at >= REFRESH_INTERVAL_S:
             self._made_at = now
-            report = orca_report((self._load,))
-            self._metadata = ((TRAILER, report),) if report else ()
+            report = build_orca_report((self._load,))
+            self._metadata = ((TRAILER_KEY, report),) if report else ()
         return self._metadata
 
 
-def interval_of(request: orca_pb2.OrcaLoadReportRequest) -> float:
+def parse_report_interval(request: orca_pb2.OrcaLoadReportRequest) -> float:
     """Return how many seconds a client wants between two reports, within the limit."""
-    return max(REFRESH_S, request.report_interval.seconds + request.report_interval.nanos / 1e9)
+    return max(REFRESH_INTERVAL_S, request.report_interval.seconds + request.report_interval.nanos / 1e9)
 
 
-def orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
+def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
     """Return the service with this method, for a server of either kind. Only the method sends and encodes reports."""
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_stream_rpc_method_handler(
         behaviour, request_deserializer=orca_pb2.OrcaLoadReportRequest.FromString
@@ -77,7 +78,7 @@ def orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
     return grpc.method_handlers_generic_handler(ORCA_SERVICE, {"StreamCoreMetrics": handler})
 
 
-class _Watcher:
+class _OrcaSubscriber:
     """A client that gets reports out of band."""
 
     def __init__(self, send: Callable[[bytes], None], interval_s: float) -> None:
@@ -86,10 +87,10 @@ class _Watcher:
         self.due_at = math.inf
 
 
-class OrcaWatching:
+class OrcaStreamHandler:
     """The method of the service on a synchronous server. Any number of clients may watch, and none takes a thread.
 
-    gRPC finds by the attributes how to run it: it gets a third argument, which sends a report, and the call goes on
+    gRPC finds by the attributes how to run it: it gets a third argument, which sends a report, and the call continues
     after the method has returned.
     """
 
@@ -98,43 +99,43 @@ class OrcaWatching:
     def __init__(self, loads: Collection[ServiceLoad]) -> None:
         """Report these loads."""
         self._loads = loads
-        self._watchers: set[_Watcher] = set()
-        self._changed = threading.Condition()
-        self._clock: threading.Thread | None = None
+        self._watchers: set[_OrcaSubscriber] = set()
+        self._watchers_condition = threading.Condition()
+        self._timer_thread: threading.Thread | None = None
         self.experimental_thread_pool = ThreadPoolExecutor(MAX_SENDERS, thread_name_prefix="orca")
 
     def __call__(
         self, request: orca_pb2.OrcaLoadReportRequest, context: grpc.ServicerContext, send: Callable[[bytes], None]
     ) -> None:
-        """Send the first report, and leave the others to the clock."""
-        watcher = _Watcher(send, interval_of(request))
-        with self._changed:
+        """Send the first report, and leave the others to the timer thread."""
+        watcher = _OrcaSubscriber(send, parse_report_interval(request))
+        with self._watchers_condition:
             self._watchers.add(watcher)
-            self._changed.notify()
-            if self._clock is None:
-                self._clock = threading.Thread(target=self._run, name="orca-clock", daemon=True)
-                self._clock.start()
-        if context.add_callback(partial(self._forget, watcher)):
-            self._report_to(watcher)
+            self._watchers_condition.notify()
+            if self._timer_thread is None:
+                self._timer_thread = threading.Thread(target=self._schedule_reports, name="orca-clock", daemon=True)
+                self._timer_thread.start()
+        if context.add_callback(partial(self._remove_watcher, watcher)):
+            self._send_report(watcher)
         else:
-            self._forget(watcher)
+            self._remove_watcher(watcher)
 
-    def _forget(self, watcher: _Watcher) -> None:
-        with self._changed:
+    def _remove_watcher(self, watcher: _OrcaSubscriber) -> None:
+        with self._watchers_condition:
             self._watchers.discard(watcher)
 
-    def _run(self) -> None:
+    def _schedule_reports(self) -> None:
         while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._watchers)
+            with self._watchers_condition:
+                self._watchers_condition.wait_for(lambda: self._watchers)
                 now = monotonic()
                 due = [watcher for watcher in self._watchers if watcher.due_at <= now]
             for watcher in due:
                 watcher.due_at = math.inf
-                self.experimental_thread_pool.submit(self._report_to, watcher)
-            time.sleep(REFRESH_S)
+                self.experimental_thread_pool.submit(self._send_report, watcher)
+            time.sleep(REFRESH_INTERVAL_S)
 
-    def _report_to(self, watcher: _Watcher) -> None:
+    def _send_report(self, watcher: _OrcaSubscriber) -> None:
         # A client that does not read delays this. Its next report is due only afterwards.
-        watcher.send(orca_report(self._loads))
+        watcher.send(build_orca_report(self._loads))
         watcher.due_at = monotonic() + watcher.interval_s

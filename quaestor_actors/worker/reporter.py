@@ -13,27 +13,31 @@ import grpc
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.machine import MIN_PERIOD_S
-from quaestor_actors.worker.own_threads import run_on
+from quaestor_actors.worker.own_threads import assign_thread_pools
 
-MAX_QUOTED = 100
-"""Errors quote at most this much of a name. If a status message exceeds the client's limit, the client gets another
-error instead."""
+MAX_QUOTED_CHARACTERS = 100
+"""The maximum length of a name in an error message.
+
+If a status message exceeds the client's limit, the client gets another error instead.
+"""
 
 MAX_WATCHERS = 64
-"""More watchers are refused and have to use `ReportLoad`. A watcher is a balancer process."""
+"""The maximum number of watchers, which are balancer processes. Further ones have to use `ReportLoad`."""
 
 SPARE_THREADS = 2
-"""They refuse further watchers when all places are taken."""
+"""The number of extra threads that refuse further watchers when all slots are taken."""
 
 COALESCE_S = 0.005
-"""Changes within this time after a message are sent together."""
+"""The time after a message within which changes are collected and sent together."""
 
 KEEP_ALIVE_S = 30.0
-"""An unchanged report is repeated after this time. A shorter time would cost a balancer with a thousand idle workers
-too much."""
+"""The time after which an unchanged report is repeated.
 
-REPEAT_SPREAD = 0.25
-"""A repetition may come earlier by up to this share of the time."""
+A shorter time would cost a balancer with a thousand idle workers too much.
+"""
+
+REPEAT_JITTER = 0.25
+"""The largest fraction of the keep-alive time by which a repetition may come earlier."""
 
 TOO_MANY_WATCHERS = f"{MAX_WATCHERS} watchers already; use ReportLoad instead"
 
@@ -42,7 +46,7 @@ class UnknownServiceError(LookupError):
     """The server does not report the load of this service."""
 
 
-class Loads:
+class LoadsByService:
     """The loads that a server reports, by service name, in one scope."""
 
     def __init__(self, loads: Mapping[str, ServiceLoad], *, scope: str) -> None:
@@ -58,34 +62,34 @@ class Loads:
         """
         load = self._loads.get(request.service_name) if request.scope == self._scope else None
         if load is None:
-            name, scope = request.service_name[:MAX_QUOTED], request.scope[:MAX_QUOTED]
+            name, scope = request.service_name[:MAX_QUOTED_CHARACTERS], request.scope[:MAX_QUOTED_CHARACTERS]
             raise UnknownServiceError(f"the service {name!r} is not offered for monitoring in the scope {scope!r}")
         return load
 
 
-class WatchedLoad:
+class LoadReportPacer:
     """Decides what one watcher gets next, and when."""
 
     def __init__(self, load: ServiceLoad, *, keep_alive_s: float) -> None:
         """Start; the watcher has not received anything yet."""
         self._load = load
         self._keep_alive_s = keep_alive_s
-        self._sent: load_reporting_pb2.LoadReportResponse | None = None
+        self._last_report: load_reporting_pb2.LoadReportResponse | None = None
         self._repeat_at = 0.0
 
-    def news(self) -> load_reporting_pb2.LoadReportResponse | None:
-        """Return the present report if it has changed or its repetition is due; else None."""
+    def poll_update(self) -> load_reporting_pb2.LoadReportResponse | None:
+        """Return the current report if it has changed or its repetition is due; else None."""
         report = self._load.report()
         now = time.monotonic()
-        if report == self._sent and now < self._repeat_at:
+        if report == self._last_report and now < self._repeat_at:
             return None
-        self._sent = report
+        self._last_report = report
         # Random, so that watches that began at the same time do not repeat their reports at the same time.
-        self._repeat_at = now + self._keep_alive_s * random.uniform(1 - REPEAT_SPREAD, 1)  # noqa: S311 - no secret
+        self._repeat_at = now + self._keep_alive_s * random.uniform(1 - REPEAT_JITTER, 1)  # noqa: S311 - no secret
         return report
 
-    def rest_s(self) -> float:
-        """Return the seconds until the next look at the load without a change event."""
+    def compute_poll_delay_s(self) -> float:
+        """Return the seconds until the load must be polled again, even without a change event."""
         until_repetition_s = max(0.0, self._repeat_at - time.monotonic())
         return min(MIN_PERIOD_S, until_repetition_s) if self._load.is_measured else until_repetition_s
 
@@ -106,59 +110,61 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             scope: Partition of the registry in which the services are registered.
             keep_alive_s: How often an unchanged report is repeated for watchers.
         """
-        self._loads = Loads(loads, scope=scope)
+        self._loads = LoadsByService(loads, scope=scope)
         self._keep_alive_s = keep_alive_s
-        self._places = threading.BoundedSemaphore(MAX_WATCHERS)
+        self._watcher_slots = threading.BoundedSemaphore(MAX_WATCHERS)
         threads = ThreadPoolExecutor(max_workers=MAX_WATCHERS + SPARE_THREADS, thread_name_prefix="load-watcher")
-        run_on(self, WatchLoad=threads)
+        assign_thread_pools(self, WatchLoad=threads)
 
     def ReportLoad(  # noqa: N802 - the protocol's name
         self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext
     ) -> load_reporting_pb2.LoadReportResponse:
         """Return the load of one service."""
-        return self._find(request, context).report()
+        return self._find_load_or_abort(request, context).report()
 
     def WatchLoad(  # noqa: N802 - the protocol's name
         self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext
     ) -> Iterator[load_reporting_pb2.LoadReportResponse]:
         """Send the load of one service now and at each change, until the watcher leaves."""
-        load = self._find(request, context)
-        if not self._places.acquire(blocking=False):
+        load = self._find_load_or_abort(request, context)
+        if not self._watcher_slots.acquire(blocking=False):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS)
         try:
-            yield from self._reports(load, context)
+            yield from self._iter_reports(load, context)
         finally:
-            self._places.release()
+            self._watcher_slots.release()
 
-    def _reports(
+    def _iter_reports(
         self, load: ServiceLoad, context: grpc.ServicerContext
     ) -> Iterator[load_reporting_pb2.LoadReportResponse]:
-        watched = WatchedLoad(load, keep_alive_s=self._keep_alive_s)
+        watched = LoadReportPacer(load, keep_alive_s=self._keep_alive_s)
         changed = threading.Event()
         left = threading.Event()
 
-        def leave() -> None:
+        def on_disconnect() -> None:
             left.set()
             changed.set()
 
-        if not context.add_callback(leave):
+        if not context.add_callback(on_disconnect):
             return
-        end = load.on_change(changed.set)
+        unsubscribe = load.on_change(changed.set)
         try:
             while True:
                 # Cleared before the load is read, so that no change is missed.
                 changed.clear()
                 if left.is_set():
                     return
-                report = watched.news()
+                report = watched.poll_update()
                 if report is not None:
                     yield report
                     left.wait(COALESCE_S)
-                changed.wait(watched.rest_s())
+                changed.wait(watched.compute_poll_delay_s())
         finally:
-            end()
+            unsubscribe()
 
-    def _find(self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext) -> ServiceLoad:
+    def _find_load_or_abort(
+        self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext
+    ) -> ServiceLoad:
         try:
             return self._loads.find(request)
         except UnknownServiceError as error:

@@ -9,13 +9,16 @@ import grpc
 from quaestor_actors.util.server_errors import SERVER_ERRORS
 from quaestor_actors.worker.load import ServiceLoad
 
-EARLY_S = 0.02
-EARLY_PART = 0.05
-"""A client's deadline passes before the server's, because gRPC rounds a timeout up and the request takes time. A call
-that its client leaves so shortly before the deadline, in seconds or as a part of the timeout, has timed out."""
+DEADLINE_SLACK_S = 0.02
+DEADLINE_SLACK_FRACTION = 0.05
+"""The fraction of the timeout before the deadline within which a call that its client leaves has timed out.
+
+The slack is at least `DEADLINE_SLACK_S`. A client's deadline passes before the server's, because gRPC rounds a timeout
+up and the request takes time.
+"""
 
 NO_DEADLINE_S = 1e9
-"""A synchronous server gives a call without a deadline more time than this."""
+"""The remaining time above which a synchronous server's call has no deadline."""
 
 
 class CallResult:
@@ -23,7 +26,7 @@ class CallResult:
 
     def __init__(self, load: ServiceLoad, remaining_s: float | None) -> None:
         """Begin a call that has this time left."""
-        self._uncounted = [load]
+        self._pending_load = [load]
         self._remaining_s = None if remaining_s is None or remaining_s > NO_DEADLINE_S else remaining_s
         self._began_at = monotonic()
 
@@ -33,25 +36,25 @@ class CallResult:
         return self._remaining_s is not None
 
     def count_status(self, code: grpc.StatusCode | None) -> None:
-        """Count the status with which the method has ended; None: OK. After the deadline, the client has none."""
+        """Count the method's final status; None: OK. After the deadline, any status counts as a failure."""
         is_late = self._remaining_s is not None and monotonic() >= self._began_at + self._remaining_s
-        if (load := self._take()) is None:
+        if (load := self._claim_load()) is None:
             return
         if is_late or code in SERVER_ERRORS:
             load.add_failure()
         else:
             load.add_answer()
 
-    def count_departure(self) -> None:
-        """Count that the client has left before the method's end: a failure at the deadline, and else nothing."""
-        load, remaining_s = self._take(), self._remaining_s
+    def count_client_disconnect(self) -> None:
+        """Count a client that has left before the method ended: as a failure at the deadline, and else not at all."""
+        load, remaining_s = self._claim_load(), self._remaining_s
         if load is None or remaining_s is None:
             return
-        if monotonic() >= self._began_at + remaining_s - max(EARLY_S, EARLY_PART * remaining_s):
+        if monotonic() >= self._began_at + remaining_s - max(DEADLINE_SLACK_S, DEADLINE_SLACK_FRACTION * remaining_s):
             load.add_failure()
 
-    def _take(self) -> ServiceLoad | None:
+    def _claim_load(self) -> ServiceLoad | None:
         try:
-            return self._uncounted.pop()
+            return self._pending_load.pop()
         except IndexError:
             return None

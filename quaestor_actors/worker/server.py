@@ -22,37 +22,50 @@ from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
-from quaestor_actors.util.ports import addresses_of, try_to_bind
+from quaestor_actors.util.ports import resolve_addresses, try_to_bind
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, ProcessAdministration
-from quaestor_actors.worker.counting import Count, CountedMethods, CountRequests, behaviour_of, counted, with_behaviour
+from quaestor_actors.worker.counting import (
+    CountedMethods,
+    CountedRequest,
+    CountRequests,
+    get_behaviour,
+    with_behaviour,
+    wrap_with_counting,
+)
 from quaestor_actors.worker.forks import keep_signals_from_children
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import OrcaWatching, orca_service
-from quaestor_actors.worker.own_threads import RequestThreads, run_on, threads_of
+from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_service
+from quaestor_actors.worker.own_threads import RequestExecutor, assign_thread_pools, get_dedicated_pool
 from quaestor_actors.worker.reporter import MAX_WATCHERS, LoadReporter
 
 REQUEST_THREADS = 16
 """The default number of requests that run at the same time."""
 
 CONTROL_THREADS = 2
-"""They answer health checks and load requests, which takes no time."""
+"""The number of threads for health checks and load requests, which take no time."""
 
 MAX_HEALTH_WATCHERS = MAX_WATCHERS
-"""More watchers than this wait until one leaves. A watcher is a balancer or a cluster's prober."""
+"""The most health watchers (balancers, or a cluster's prober). Further ones wait until one leaves."""
 
-FLUSH_S = 0.2
-"""The time after the last running request in which responses reach their clients, and clients that a balancer has just
-sent here are still refused: gRPC would answer them with CANCELLED, which is not retried at another location."""
+FLUSH_DELAY_S = 0.2
+"""The time after the last running request in which responses reach their clients.
 
-GOODBYE_S = 0.02
-"""The time for connections to end in order. Without it, gRPC ends them with an error, which each client logs."""
+Meanwhile, clients that a balancer has just sent here are still refused: gRPC would answer them with CANCELLED, which is
+not retried at another location.
+"""
+
+CLOSE_GRACE_S = 0.02
+"""The time for connections to close cleanly. Without it, gRPC ends them with an error that clients log."""
 
 WHOLE_SERVER = ""
 """The service name that stands for the whole server in health checks."""
 
-ENDING = grpc.StatusCode.UNAVAILABLE, "the server is ending"
-FULL = grpc.StatusCode.RESOURCE_EXHAUSTED, "the server has as many requests as its maximum_concurrent_rpcs allows"
+SHUTDOWN_REFUSAL = grpc.StatusCode.UNAVAILABLE, "the server is ending"
+OVERLOAD_REFUSAL = (
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
+    "the server has as many requests as its maximum_concurrent_rpcs allows",
+)
 
 Options = Sequence[tuple[str, Any]]
 
@@ -122,20 +135,20 @@ class WorkerServer:
         self._host_name = host_name
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
-        self._names = (WHOLE_SERVER, *loads)
+        self._health_service_names = (WHOLE_SERVER, *loads)
         self._grace_s = grace_s
-        self._reflected = reflected
-        self._cancellable = cancellable
-        self._ended = threading.Event()
+        self._reflected_services = reflected
+        self._cancellable_requests = cancellable
+        self._stopped_event = threading.Event()
         # A thread that waits for a lock can miss a signal that came just before. One that waits for a pipe cannot.
-        self._woken, self._wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._wakeup_read_fd, self._wakeup_write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         # The servicer's non-blocking mode needs no threads for watchers, but it deadlocks when a watcher leaves while
         # the status changes.
         self.health = health.HealthServicer(experimental_non_blocking=False)
-        self._control = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
-        request_threads = RequestThreads(thread_pool or ThreadPoolExecutor(threads, thread_name_prefix="request"))
-        self._admission = Admission(
-            self._control,
+        self._control_pool = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
+        request_threads = RequestExecutor(thread_pool or ThreadPoolExecutor(threads, thread_name_prefix="request"))
+        self._admission = AdmissionInterceptor(
+            self._control_pool,
             request_threads,
             limit=maximum_concurrent_rpcs,
             counters=[each for each in interceptors if isinstance(each, CountRequests)],
@@ -144,7 +157,7 @@ class WorkerServer:
         self.grpc_server = grpc.server(
             request_threads,  # type: ignore[arg-type] # gRPC only submits to it
             handlers=None if handlers is None else list(handlers),
-            interceptors=[self._admission, *interceptors, _NoteThreads(request_threads)],
+            interceptors=[self._admission, *interceptors, _PoolSelectingInterceptor(request_threads)],
             options=self._options,
             compression=compression,
             xds=xds,
@@ -157,68 +170,74 @@ class WorkerServer:
             ConflictError: The port is taken.
             OperationError: The host name is unknown or not of this machine, or the port needs more rights.
         """
-        self._add_control()
-        self.port = listen(self.grpc_server, host_name=self._host_name, port=self.port, options=self._options)
+        self._add_control_services()
+        self.port = listen_on_all_addresses(
+            self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
+        )
         self.set_serving(is_serving=True)
-        signal.set_wakeup_fd(self._wake, warn_on_full_buffer=False)
-        signal.signal(signal.SIGTERM, lambda *_: self._drain())
+        signal.set_wakeup_fd(self._wakeup_write_fd, warn_on_full_buffer=False)
+        signal.signal(signal.SIGTERM, lambda *_: self._start_draining())
         keep_signals_from_children()
         self.grpc_server.start()
 
-    def _add_control(self) -> None:
+    def _add_control_services(self) -> None:
         # On the threads of the requests, health checks would wait for them, and the cluster would restart a service
         # that is only busy. A watcher occupies its thread for as long as it watches.
         watchers = ThreadPoolExecutor(max_workers=MAX_HEALTH_WATCHERS, thread_name_prefix="health-watcher")
-        health_servicer = run_on(self.health, Check=self._control, Watch=watchers)
+        health_servicer = assign_thread_pools(self.health, Check=self._control_pool, Watch=watchers)
         health_pb2_grpc.add_HealthServicer_to_server(health_servicer, self.grpc_server)
-        reporter = run_on(self._reporter, ReportLoad=self._control)
+        reporter = assign_thread_pools(self._reporter, ReportLoad=self._control_pool)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers((orca_service(OrcaWatching(self._loads)),))
-        if self._cancellable is not None:
-            administration = run_on(ProcessAdministration(self._cancellable), Cancel=self._control)
+        self.grpc_server.add_generic_rpc_handlers((build_orca_service(OrcaStreamHandler(self._loads)),))
+        if self._cancellable_requests is not None:
+            administration = assign_thread_pools(
+                ProcessAdministration(self._cancellable_requests), Cancel=self._control_pool
+            )
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
-        names = control_services(has_administration=self._cancellable is not None)
-        reflection.enable_server_reflection((*names, *self._reflected, reflection.SERVICE_NAME), self.grpc_server)
+        names = list_control_services(has_administration=self._cancellable_requests is not None)
+        reflection.enable_server_reflection(
+            (*names, *self._reflected_services, reflection.SERVICE_NAME), self.grpc_server
+        )
 
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
         """Set the health of one service; None: of all services and the whole server."""
         status = health_pb2.HealthCheckResponse.ServingStatus
-        for name in self._names if service_name is None else (service_name,):
+        for name in self._health_service_names if service_name is None else (service_name,):
             self.health.set(name, status.SERVING if is_serving else status.NOT_SERVING)
 
     def wait(self, *, on_tick: Callable[[], None] | None = None, tick_s: float | None = None) -> None:
         """Wait until the server has ended. Meanwhile, call `on_tick` every `tick_s` seconds on this thread."""
-        while not self._ended.is_set():
-            ready, _, _ = select.select([self._woken], [], [], tick_s)
+        while not self._stopped_event.is_set():
+            ready, _, _ = select.select([self._wakeup_read_fd], [], [], tick_s)
             if ready:
-                os.read(self._woken, 4096)
+                os.read(self._wakeup_read_fd, 4096)
             elif on_tick is not None:
                 on_tick()
 
     def stop(self) -> None:
         """Report NOT_SERVING, let running requests finish within the grace period, and end."""
         try:
-            # A balancer that hears NOT_SERVING may connect again, and has to reach the successor then.
-            shared_port.give_to_successor(self.port)
+            # A balancer that sees NOT_SERVING may connect again, and has to reach the successor then.
+            shared_port.route_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._admission.refuse_new()
-            is_finished = self._admission.wait_finished(self._grace_s)
-            time.sleep(FLUSH_S)
+            self._admission.refuse_new_requests()
+            is_finished = self._admission.wait_until_finished(self._grace_s)
+            time.sleep(FLUSH_DELAY_S)
             shared_port.spread_evenly(self.port)
             if is_finished:
-                shared_port.hang_up(self.port)
+                shared_port.close_connections(self.port)
             # Only the streams of watchers are still open; they never end by themselves.
-            self.grpc_server.stop(GOODBYE_S).wait()
+            self.grpc_server.stop(CLOSE_GRACE_S).wait()
         finally:
-            self._ended.set()
-            os.write(self._wake, b"\0")
+            self._stopped_event.set()
+            os.write(self._wakeup_write_fd, b"\0")
 
-    def _drain(self) -> None:
+    def _start_draining(self) -> None:
         threading.Thread(target=self.stop, name="drain").start()
 
 
-def control_services(*, has_administration: bool) -> list[str]:
+def list_control_services(*, has_administration: bool) -> list[str]:
     """Return the full names of the services that the server adds itself, except reflection."""
     files = [health_pb2.DESCRIPTOR, load_reporting_pb2.DESCRIPTOR]
     if has_administration:
@@ -226,7 +245,7 @@ def control_services(*, has_administration: bool) -> list[str]:
     return [service.full_name for file in files for service in file.services_by_name.values()]
 
 
-class Admission(grpc.ServerInterceptor):
+class AdmissionInterceptor(grpc.ServerInterceptor):
     """Refuses new requests while the server ends or is full, except for health and load. Must be the first interceptor.
 
     gRPC's own `stop` is not enough. It answers calls that have just arrived with CANCELLED, which clients do not retry
@@ -236,8 +255,8 @@ class Admission(grpc.ServerInterceptor):
 
     def __init__(
         self,
-        refusers: ThreadPoolExecutor,
-        threads: RequestThreads,
+        refusal_pool: ThreadPoolExecutor,
+        threads: RequestExecutor,
         *,
         limit: int | None,
         counters: Sequence[CountRequests],
@@ -245,30 +264,33 @@ class Admission(grpc.ServerInterceptor):
         """Accept requests.
 
         Args:
-            refusers: Refusals run on these threads, so they need not wait for running requests.
-            threads: Those of the server.
+            refusal_pool: Refusals run on these threads, so they need not wait for running requests.
+            threads: The executor of the server.
             limit: The most requests at the same time; None: any number.
             counters: They count a refusal by the limit as a failed request.
         """
         self._limit = math.inf if limit is None else limit
         self._counters = counters
-        self._refusers = refusers
+        self._refusal_pool = refusal_pool
         self._threads = threads
-        self._accepts = True
-        self._running = _RunningRequests()
-        """From their arrival until their methods return."""
-        self._answering = _RunningRequests()
-        """From the start of their methods until their responses are sent."""
+        self._is_accepting = True
+        self._running_requests = _RunningRequestCounter()
+        """The count of requests from their arrival until their methods return."""
+        self._responding_requests = _RunningRequestCounter()
+        """The count of requests from the start of their methods until their responses are sent."""
         self._methods = CountedMethods(None)
 
-    def refuse_new(self) -> None:
+    def refuse_new_requests(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
-        self._accepts = False
+        self._is_accepting = False
 
-    def wait_finished(self, timeout_s: float) -> bool:
+    def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent; return False after the timeout."""
         deadline = time.monotonic() + timeout_s
-        return all(each.wait_empty(deadline - time.monotonic()) for each in (self._running, self._answering))
+        return all(
+            each.wait_until_empty(deadline - time.monotonic())
+            for each in (self._running_requests, self._responding_requests)
+        )
 
     def intercept_service(
         self,
@@ -276,37 +298,39 @@ class Admission(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Refuse a request, or count it until its response is sent."""
-        self._threads.own = None
-        if not self._methods.has(handler_call_details.method):
+        self._threads.next_call_pool = None
+        if not self._methods.includes(handler_call_details.method):
             return continuation(handler_call_details)
         # Counted before the check, so that the server waits for every request that it has accepted.
-        count = Count(self._running)
-        if not self._accepts:
-            self._threads.own = self._refusers
-            return _refusal(*ENDING)
-        if self._running.number > self._limit:
+        count = CountedRequest(self._running_requests)
+        if not self._is_accepting:
+            self._threads.next_call_pool = self._refusal_pool
+            return _build_refusal_handler(*SHUTDOWN_REFUSAL)
+        if self._running_requests.count > self._limit:
             count.end()
-            self._threads.own = self._refusers
+            self._threads.next_call_pool = self._refusal_pool
             return self._count_refusal(handler_call_details)
         handler = continuation(handler_call_details)
         if handler is None:
             return None
-        return counted(with_behaviour(handler, _until_sent(behaviour_of(handler), self._answering)), count)
+        return wrap_with_counting(
+            with_behaviour(handler, _wrap_until_response_sent(get_behaviour(handler), self._responding_requests)), count
+        )
 
     def _count_refusal(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-        def refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-            return _refusal(*FULL)
+        def build_refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+            return _build_refusal_handler(*OVERLOAD_REFUSAL)
 
-        chain: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None] = refusal
+        chain: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None] = build_refusal
         for counter in self._counters:
             chain = partial(counter.intercept_service, chain)
         return chain(details)
 
 
-class _NoteThreads(grpc.ServerInterceptor):
-    """Notes the own threads of a call's method. Must be the last interceptor, which sees the method itself."""
+class _PoolSelectingInterceptor(grpc.ServerInterceptor):
+    """Records the dedicated threads of a call's method. Must be the last interceptor, which sees the method."""
 
-    def __init__(self, threads: RequestThreads) -> None:
+    def __init__(self, threads: RequestExecutor) -> None:
         self._threads = threads
 
     def intercept_service(
@@ -315,44 +339,44 @@ class _NoteThreads(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         handler = continuation(handler_call_details)
-        self._threads.own = None if handler is None else threads_of(behaviour_of(handler))
+        self._threads.next_call_pool = None if handler is None else get_dedicated_pool(get_behaviour(handler))
         return handler
 
 
-class _RunningRequests:
+class _RunningRequestCounter:
     """The number of running requests."""
 
     def __init__(self) -> None:
-        self.number = 0
-        self._changed = threading.Condition()
+        self.count = 0
+        self._change_condition = threading.Condition()
 
     def start_request(self) -> None:
-        with self._changed:
-            self.number += 1
+        with self._change_condition:
+            self.count += 1
 
     def end_request(self) -> None:
-        with self._changed:
-            self.number -= 1
-            self._changed.notify_all()
+        with self._change_condition:
+            self.count -= 1
+            self._change_condition.notify_all()
 
-    def wait_empty(self, timeout_s: float) -> bool:
-        with self._changed:
-            return self._changed.wait_for(lambda: self.number == 0, timeout_s)
+    def wait_until_empty(self, timeout_s: float) -> bool:
+        with self._change_condition:
+            return self._change_condition.wait_for(lambda: self.count == 0, timeout_s)
 
 
-def _until_sent(behaviour: Callable[..., Any], running: _RunningRequests) -> Callable[..., Any]:
+def _wrap_until_response_sent(behaviour: Callable[..., Any], running: _RunningRequestCounter) -> Callable[..., Any]:
     """Count a call a second time, until gRPC has sent its response."""
 
-    def counted_until_sent(request: Any, context: grpc.ServicerContext) -> Any:
-        sending = Count(running)
+    def count_until_sent(request: Any, context: grpc.ServicerContext) -> Any:
+        sending = CountedRequest(running)
         if not context.add_callback(sending.end):
             sending.end()
         return behaviour(request, context)
 
-    return counted_until_sent
+    return count_until_sent
 
 
-def _refusal(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
+def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
     def refuse(_requests: Any, context: grpc.ServicerContext) -> NoReturn:
         context.abort(code, reason)
         raise AssertionError("abort() raises")
@@ -364,10 +388,12 @@ def _refusal(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, A
 def with_port_sharing(options: Options | None) -> Options:
     """Return a server's options. Unless they say otherwise, only a member of a cluster shares its port."""
     given = tuple(options or ())
-    return given if _REUSE_PORT in dict(given) else (*given, (_REUSE_PORT, int(shared_port.MAY_SHARE)))
+    return given if _REUSE_PORT in dict(given) else (*given, (_REUSE_PORT, int(shared_port.MAY_SHARE_PORT)))
 
 
-def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: Options) -> int:
+def listen_on_all_addresses(
+    server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: Options
+) -> int:
     """Make a server listen on every address of a host name, and return the port.
 
     gRPC itself is content with one of several addresses. Another process on 127.0.0.1 but not on ::1 would then
@@ -378,7 +404,7 @@ def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, 
         host_name: Name or literal address of this machine; `localhost` stands for both loopback addresses, if the
             machine has them.
         port: The port; 0: any free port, on the first address only.
-        options: Those of the server, from `with_port_sharing`.
+        options: The options of the server, from `with_port_sharing`.
 
     Raises:
         ConflictError: The port is taken.
@@ -387,7 +413,7 @@ def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, 
     place = f"[{host_name}]:{port}" if ":" in host_name else f"{host_name}:{port}"
     is_shared = bool(dict(options)[_REUSE_PORT])
     try:
-        free = [each for each in addresses_of(host_name) if _is_bindable(*each, port=port, is_shared=is_shared)]
+        free = [each for each in resolve_addresses(host_name) if _is_bindable(*each, port=port, is_shared=is_shared)]
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
             raise ConflictError(f"cannot listen on {place}: the port is taken") from error

@@ -15,39 +15,39 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-MAY_SHARE = "QUAESTOR_MEMBER" in os.environ
+MAY_SHARE_PORT = "QUAESTOR_MEMBER" in os.environ
 """Whether this process is a member of a cluster, which checks its port before each start.
 
 Otherwise, a second server on a taken port must fail, not silently get half of the requests.
 """
 
-_ATTACH, _DETACH = 51, 68
+_ATTACH_FILTER, _DETACH_FILTER = 51, 68
 """SO_ATTACH_REUSEPORT_CBPF and SO_DETACH_REUSEPORT_BPF, which the module `socket` does not name."""
 
-_SHARED_LISTENER = (socket.SO_ACCEPTCONN, socket.SO_REUSEPORT)
+_SHARED_LISTENER_OPTIONS = (socket.SO_ACCEPTCONN, socket.SO_REUSEPORT)
 
-_SUCCESSOR = struct.pack("HBBI", 0x06, 0, 0, 1)
+_SUCCESSOR_FILTER = struct.pack("HBBI", 0x06, 0, 0, 1)
 """The program `return 1`: the second socket that listens. If there is none, Linux ignores the program."""
 
 
-def give_to_successor(port: int) -> None:
+def route_to_successor(port: int) -> None:
     """Send new connections to the successor, if there is one."""
-    program = ctypes.create_string_buffer(_SUCCESSOR)
-    _set(port, _ATTACH, struct.pack("HP", 1, ctypes.addressof(program)))
+    program = ctypes.create_string_buffer(_SUCCESSOR_FILTER)
+    _set_listener_option(port, _ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
 
 
 def spread_evenly(port: int) -> None:
     """Spread new connections over all processes again: the next successor must not get all of them at once."""
-    _set(port, _DETACH, struct.pack("i", 0))
+    _set_listener_option(port, _DETACH_FILTER, struct.pack("i", 0))
 
 
-def hang_up(port: int) -> None:
+def close_connections(port: int) -> None:
     """Refuse new connections, and end the open ones.
 
     When gRPC's server stops, it answers requests that have just arrived with CANCELLED, which no client retries. With
     an ended connection, a request has not reached a server, and clients try another one.
     """
-    for number, one in _sockets(port):
+    for number, one in _iter_sockets(port):
         if one.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
             # gRPC logs an error if its socket stops listening. So it gets one that nobody can reach.
             with socket.socket(socket.AF_UNIX) as unreachable:
@@ -55,21 +55,21 @@ def hang_up(port: int) -> None:
                 unreachable.listen()
                 unreachable.settimeout(0)
                 os.dup2(unreachable.fileno(), number, inheritable=False)
-    for _, one in _sockets(port):
+    for _, one in _iter_sockets(port):
         # The other side may have been faster.
         with suppress(OSError):
             one.shutdown(socket.SHUT_RDWR)
 
 
-def _set(port: int, option: int, value: bytes) -> None:
-    for _, one in _sockets(port):
-        if all(map(partial(one.getsockopt, socket.SOL_SOCKET), _SHARED_LISTENER)):
+def _set_listener_option(port: int, option: int, value: bytes) -> None:
+    for _, one in _iter_sockets(port):
+        if all(map(partial(one.getsockopt, socket.SOL_SOCKET), _SHARED_LISTENER_OPTIONS)):
             # Systems that only resemble Linux, such as gVisor, have no filters. Then clients need another try.
             with suppress(OSError):
                 one.setsockopt(socket.SOL_SOCKET, option, value)
 
 
-def _sockets(port: int) -> Iterator[tuple[int, socket.socket]]:
+def _iter_sockets(port: int) -> Iterator[tuple[int, socket.socket]]:
     """Yield the sockets of this process with this local port, and their descriptors. gRPC does not tell them.
 
     Each one is a copy that is closed before the next one.

@@ -1,6 +1,7 @@
 """How fast a service has worked lately: ended and failed requests, and how many it worked on.
 
-Only the time counts in which it had requests. So after a pause the first few requests do not decide about its speed.
+Only the time in which it had requests counts. So after an idle period the first few requests do not decide about its
+speed.
 """
 
 from __future__ import annotations
@@ -8,45 +9,51 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
-MARK_EVERY_S = 0.1
-"""How often the counts are remembered."""
+SAMPLE_INTERVAL_S = 0.1
+"""The seconds between two samples of the counts."""
 
 MIN_WINDOW_S = 3.0
 MAX_WINDOW_S = 60.0
-"""The measured time ends now. It is as short as possible, but has this many requests. Over a shorter time, chance would
-move clients to and fro between equal servers."""
+"""The longest window over which throughput is measured.
+
+The window ends now, and is the shortest one that has `ENOUGH_REQUESTS` requests. Over a shorter time, chance would move
+clients to and fro between equal servers.
+"""
 
 ENOUGH_REQUESTS = 600
 
 FIRST_REPORT_S = 1.0
-"""A server that has just started need not wait for the shortest time, but for this."""
+"""The window that suffices for a server that has just started, instead of `MIN_WINDOW_S`."""
 
-FEW_REQUESTS = 10
-"""Fewer ended requests say nothing about the speed."""
+MIN_REQUESTS = 10
+"""The minimum number of ended requests for a measurement. Fewer say nothing about the speed."""
 
-WAITING_SHARE = 0.1
-"""A request that waits counts as this part of one in work. If it counted fully, a weight would be capacity / response
-time, which swings with the queue, and reaches clients when the queue is gone. If it did not count, clients would stay
-with one of several servers whose capacity is set too low."""
+WAITING_REQUEST_WEIGHT = 0.1
+"""The weight of a waiting request, compared with 1 for a request that is being worked on.
+
+If it counted fully, a server's weight would be capacity / response time, which swings with the queue, and reaches
+clients when the queue is gone. If it did not count, clients would stay with one of several servers whose capacity is
+set too low.
+"""
 
 
 class Throughput(NamedTuple):
-    """Means over the measured time."""
+    """The mean rates and utilisation over the measured window."""
 
     ended_per_s: float
     failed_per_s: float
-    """The part of the ended ones that failed."""
+    """The failed requests per second. They are included in `ended_per_s`."""
     busy: float
     """The part of the capacity in use, in requests."""
 
 
-class _Mark(NamedTuple):
-    """The counts since the start, at some time."""
+class _CountSample(NamedTuple):
+    """A sample of the counts since the start."""
 
     at: float
-    """In seconds with requests."""
-    ended: int
-    failed: int
+    """The time of the sample, counting only seconds in which there were requests."""
+    ended_requests: int
+    failed_requests: int
     busy_s: float
     """The sum of the times of all requests so far; a waiting one counts less."""
 
@@ -56,37 +63,37 @@ class ThroughputMeter:
 
     def __init__(self) -> None:
         """Start with no request."""
-        self.ended = 0
-        self.failed = 0
+        self.ended_requests = 0
+        self.failed_requests = 0
         self._busy_s = 0.0
         self._worked_s = 0.0
-        self._until = 0.0
-        self._next_mark_at = 0.0
-        self._marks: deque[_Mark] = deque()
+        self._last_update_at = 0.0
+        self._next_sample_at = 0.0
+        self._samples: deque[_CountSample] = deque()
 
-    def pass_time(self, now: float, *, running: float, capacity: int) -> None:
-        """Tell how many requests were running since the previous call. Call this before each change of the number."""
-        if self._marks and running:
-            self._worked_s += now - self._until
+    def advance_to(self, now: float, *, running: float, capacity: int) -> None:
+        """Record how many requests were running since the previous call. Call this before that number changes."""
+        if self._samples and running:
+            self._worked_s += now - self._last_update_at
             in_work = min(running, capacity)
-            self._busy_s += (in_work + WAITING_SHARE * (running - in_work)) * (now - self._until)
-        self._until = now
-        if self._worked_s >= self._next_mark_at:
-            self._next_mark_at = self._worked_s + MARK_EVERY_S
-            self._marks.append(_Mark(self._worked_s, self.ended, self.failed, self._busy_s))
-            while self._marks[0].at < self._worked_s - MAX_WINDOW_S:
-                self._marks.popleft()
+            self._busy_s += (in_work + WAITING_REQUEST_WEIGHT * (running - in_work)) * (now - self._last_update_at)
+        self._last_update_at = now
+        if self._worked_s >= self._next_sample_at:
+            self._next_sample_at = self._worked_s + SAMPLE_INTERVAL_S
+            self._samples.append(_CountSample(self._worked_s, self.ended_requests, self.failed_requests, self._busy_s))
+            while self._samples[0].at < self._worked_s - MAX_WINDOW_S:
+                self._samples.popleft()
 
     def measure(self) -> Throughput | None:
-        """Return the throughput up to the last call of `pass_time`; None: there were too few requests."""
-        for mark in reversed(self._marks):
-            period_s = self._worked_s - mark.at
-            if period_s >= MIN_WINDOW_S and self.ended - mark.ended >= ENOUGH_REQUESTS:
+        """Return the throughput up to the last call of `advance_to`; None: there were too few requests."""
+        for sample in reversed(self._samples):
+            period_s = self._worked_s - sample.at
+            if period_s >= MIN_WINDOW_S and self.ended_requests - sample.ended_requests >= ENOUGH_REQUESTS:
                 break
-        if period_s < FIRST_REPORT_S or self.ended - mark.ended < FEW_REQUESTS:
+        if period_s < FIRST_REPORT_S or self.ended_requests - sample.ended_requests < MIN_REQUESTS:
             return None
         return Throughput(
-            ended_per_s=(self.ended - mark.ended) / period_s,
-            failed_per_s=(self.failed - mark.failed) / period_s,
-            busy=(self._busy_s - mark.busy_s) / period_s,
+            ended_per_s=(self.ended_requests - sample.ended_requests) / period_s,
+            failed_per_s=(self.failed_requests - sample.failed_requests) / period_s,
+            busy=(self._busy_s - sample.busy_s) / period_s,
         )

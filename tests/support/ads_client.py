@@ -12,7 +12,7 @@ from envoy.config.endpoint.v3 import endpoint_pb2
 from envoy.service.discovery.v3 import ads_pb2_grpc, discovery_pb2
 
 from quaestor_actors.adapters.xds.catalog import TYPE_URLS
-from quaestor_actors.core.xds.stream import Kind
+from quaestor_actors.core.xds.stream import ResourceKind
 
 DEADLINE_S = 20.0
 
@@ -31,7 +31,7 @@ class AdsClient:
         self._node = base_pb2.Node(id="test", user_agent_name=user_agent, user_agent_version="1.0")
         self._names: dict[str, tuple[str, ...]] = {}
 
-    def follow(self, kind: Kind, *names: str) -> None:
+    def follow(self, kind: ResourceKind, *names: str) -> None:
         """Ask for these resources; none: all of them."""
         self._names[TYPE_URLS[kind]] = names
         self.send(discovery_pb2.DiscoveryRequest(type_url=TYPE_URLS[kind], resource_names=names, node=self._node))

@@ -6,19 +6,19 @@ from dataclasses import replace
 from typing import Self
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFact, StartAll
+from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, StartAll
 from quaestor_actors.core.member.state import (
     BecameIdle,
     Effect,
     Fact,
     Health,
     HealthReported,
-    Member,
     MemberRules,
     MemberState,
     MemoryMeasured,
     ProcessExited,
-    Spawned,
+    ProcessSpawned,
+    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff
@@ -39,27 +39,27 @@ class AgentStory:
     ) -> None:
         self.rules = rules
         self.draw = draw
-        self.group = group.create(by_name("f1", members))
+        self.group = group.create_group(by_name("f1", members))
         self.now = 100.0
         self.effects: tuple[Effect, ...] = ()
         self.feed(start or StartAll())
 
     def feed(self, *events: Event, after_s: float = 0.0) -> Self:
         self.now += after_s
-        self.group, self.effects = group.decide(self.group, events, self.now, self.rules, self.draw)
+        self.group, self.effects = group.decide_group(self.group, events, self.now, self.rules, self.draw)
         return self
 
     def fact(self, number: int, fact: Fact, *, after_s: float = 0.0) -> Self:
-        return self.feed(MemberFact(member_id=f"W/{number}", fact=fact), after_s=after_s)
+        return self.feed(MemberFactReported(member_id=f"W/{number}", fact=fact), after_s=after_s)
 
-    def member(self, number: int = 1) -> Member:
+    def member(self, number: int = 1) -> SupervisedMember:
         return self.group.members[f"W/{number}"]
 
     def spawned(self, *numbers: int) -> Self:
         for number in numbers:
             incarnation = self.member(number).incarnation
             process = ProcessId(pid=1000 * number + incarnation, start_ticks=7)
-            self.fact(number, Spawned(incarnation=incarnation, process=process, port=5160 + number))
+            self.fact(number, ProcessSpawned(incarnation=incarnation, process=process, port=5160 + number))
         return self
 
     def serving(self, *numbers: int) -> Self:
@@ -109,4 +109,4 @@ class Story(AgentStory):
 
 def by_name(fingerprint: str, members: int) -> dict[str, str]:
     """Return so many members with the same fingerprint."""
-    return dict.fromkeys(group.member_names("W", members), fingerprint)
+    return dict.fromkeys(group.list_member_names("W", members), fingerprint)

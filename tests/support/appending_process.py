@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.process_id import ProcessId
 
@@ -29,7 +29,7 @@ class AppendingProcess:
             [sys.executable, "-c", ECHO], stdin=subprocess.PIPE, stdout=descriptor, stderr=subprocess.PIPE, text=True
         )
         os.close(descriptor)
-        ticks = start_ticks(self.process.pid)
+        ticks = read_start_ticks(self.process.pid)
         assert ticks is not None
         self.id = ProcessId(pid=self.process.pid, start_ticks=ticks)
 

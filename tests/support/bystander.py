@@ -9,11 +9,11 @@ import signal
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from quaestor_actors.actors.messages.prober import HealthNews
-from quaestor_actors.actors.messages.registry import Announce, Deregister, Register
-from quaestor_actors.actors.messages.supervision import Crashed
-from quaestor_actors.core.agent.group import member_names
-from quaestor_actors.core.agent.state import Group
+from quaestor_actors.actors.messages.prober import HealthUpdate
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
+from quaestor_actors.actors.messages.supervision import ActorCrashed
+from quaestor_actors.core.agent.group import list_member_names
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import Health, MemberState
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, Condition
@@ -79,23 +79,23 @@ class Bystander:
 
     def sees_message(self, sender: str, message: Any) -> None:
         match message:
-            case Announce() | Register():
+            case AnnounceRegistrations() | RegisterLocations():
                 found = {(each.location.port, each.incarnation) for each in message.registrations}
                 key = sender, message.owner
-                before = set() if isinstance(message, Announce) else self._registered.get(key, set())
+                before = set() if isinstance(message, AnnounceRegistrations) else self._registered.get(key, set())
                 self._registered[key] = before | found
-            case Deregister():
+            case DeregisterLocations():
                 gone = {(each.location.port, each.incarnation) for each in message.registrations}
                 key = sender, message.owner
                 self._registered[key] = self._registered.get(key, set()) - gone
-            case HealthNews():
+            case HealthUpdate():
                 self._have_served |= {each.member_id for each in message.changes if each.health is Health.SERVING}
-            case Crashed():
+            case ActorCrashed():
                 self.crashes.append(message.reason)
 
     # State files
 
-    def sees_notes(self, path: str, group: Group) -> None:
+    def sees_notes(self, path: str, group: AgentState) -> None:
         """Remember the recorded incarnations: no later process may have one of these numbers."""
         numbers = self._last_numbers.setdefault(path, {})
         for name, each in group.members.items():
@@ -122,9 +122,9 @@ class Bystander:
         have = {
             Condition.STARTED: have_started,
             Condition.SERVING: have_started if agent.probe.kind is ProbeKind.NONE else self._have_served,
-            Condition.COMPLETED: {member_of(each) for each in self.started if each.ending and each.ending.normal},
+            Condition.COMPLETED: {member_of(each) for each in self.started if each.ending and each.ending.is_normal},
         }
-        return set(member_names(agent.agent_type, agent.process_count)) <= have[condition]
+        return set(list_member_names(agent.agent_type, agent.process_count)) <= have[condition]
 
 
 def member_of(process: FakeProcess) -> str:

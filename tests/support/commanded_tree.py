@@ -19,15 +19,15 @@ import pytest
 from support.simple_tree import SimpleTree, simple_tree
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.launcher import ConfigurationNoted, ReloadWanted, Scaled
+from quaestor_actors.actors.messages.launcher import AgentScaled, ReloadRequested, ShowConfiguration
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.actors.messages.view import ConfigurationView
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
-    SYSTEM_NAME,
+    SYSTEM_FILE_NAME,
     SystemRecord,
-    system_text,
+    serialize_system_record,
     write_atomically,
 )
 from quaestor_actors.cli.commands import apply, host_by_host, plan, wait
@@ -36,8 +36,8 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.actions import trial
 from quaestor_actors.operations.queries import hosts as asking
-from quaestor_actors.operations.queries.configuration import Reading, read_cluster
-from quaestor_actors.operations.queries.history import entry_of, history_of
+from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster
+from quaestor_actors.operations.queries.history import load_cluster_history, require_entry
 
 LAUNCHER_PID = 4711
 
@@ -45,16 +45,16 @@ LAUNCHER_PID = 4711
 class ReadHere:
     """A configuration `Reader` without a child process: pytest's own has threads, and must not be forked."""
 
-    def __init__(self, read: Callable[[Path | None], Reading], directory: Path | None) -> None:
+    def __init__(self, read: Callable[[Path | None], ConfigurationReading], directory: Path | None) -> None:
         self._reading = read(directory)
 
-    def result(self, *, may_lack: bool = False) -> Reading:  # noqa: ARG002 - nothing is missing
+    def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReading:  # noqa: ARG002 - nothing is missing
         """Return what was read."""
         return self._reading
 
 
 class CommandedTree:
-    """The stand-in for `transport.actor_system.Connection`."""
+    """The stand-in for `transport.actor_system.ActorSystemConnection`."""
 
     def __init__(self, tree: SimpleTree) -> None:
         self.tree = tree
@@ -90,7 +90,7 @@ class CommandedTree:
         view = ConfigurationView(
             number=self._number, result="good", reason="", at=0.0, by="anna", how=how, former=self._number
         )
-        self.tree.send(self.tree.root, ConfigurationNoted(view=view))
+        self.tree.send(self.tree.root, ShowConfiguration(view=view))
         self.tree.settle()
 
     def take_files(self, how: str, entry: int = 0) -> None:
@@ -99,8 +99,8 @@ class CommandedTree:
         self.note_configuration(how)
 
     def _read(self, entry: int = 0) -> ClusterSpec:
-        former = entry_of(history_of(self.tree.spec.name)[1], entry).configuration if entry else None
-        reading = read_cluster(self.tree.folder, former=former)
+        former = require_entry(load_cluster_history(self.tree.spec.name)[1], entry).configuration if entry else None
+        reading = read_cluster(self.tree.directory, previous=former)
         return replace(reading.spec, origin=reading.configuration)
 
     def _answer(self, request: ConfigurationRequest) -> ConfigurationReply:
@@ -136,13 +136,13 @@ class CommandedTree:
 
     def _play_launcher(self) -> None:
         for each in self.tree.heard[self._launched :]:
-            if isinstance(each, ReloadWanted):
+            if isinstance(each, ReloadRequested):
                 self.tree.reload(self._read())
-            elif isinstance(each, Scaled):
+            elif isinstance(each, AgentScaled):
                 self.tree.spec = each.after
         self._launched = len(self.tree.heard)
 
-    def address_of(self, _text: str) -> None:
+    def parse_address(self, _text: str) -> None:
         """Return nothing: there is one root, and `send` knows it."""
 
     def close(self) -> None:
@@ -158,9 +158,9 @@ def commanded_tree(folder: Path, spec: ClusterSpec, monkeypatch: pytest.MonkeyPa
         _publish(folder / "run", spec.name, configuration=folder / "quaestor.cluster.config.yml")
         monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(folder / "run"))
         monkeypatch.setattr(asking, "attach", lambda _port: None)
-        monkeypatch.setattr(asking, "Connection", lambda _system: commanded)
+        monkeypatch.setattr(asking, "ActorSystemConnection", lambda _system: commanded)
         # This process holds the lock, and a process cannot see its own locks.
-        monkeypatch.setattr(runtime_directory, "launcher_of", lambda _directory: LAUNCHER_PID)
+        monkeypatch.setattr(runtime_directory, "find_launcher_pid", lambda _directory: LAUNCHER_PID)
         time = SimpleNamespace(monotonic=tree.clock.now, time=tree.clock.wall_clock, sleep=tree.pass_time)
         for module in (host_by_host, asking, following, trial, wait):
             monkeypatch.setattr(module, "time", time)
@@ -170,10 +170,10 @@ def commanded_tree(folder: Path, spec: ClusterSpec, monkeypatch: pytest.MonkeyPa
 
 
 def _publish(base: Path, name: str, *, configuration: Path) -> None:
-    directory = runtime_directory.make_private(runtime_directory.make_private(base) / name)
-    (directory / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {start_ticks(os.getpid())}")
+    directory = runtime_directory.make_private_directory(runtime_directory.make_private_directory(base) / name)
+    (directory / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {read_start_ticks(os.getpid())}")
     record = SystemRecord(admin_port=1, root_address="127.0.0.1:1", configuration=str(configuration))
-    write_atomically(directory / SYSTEM_NAME, system_text(record))
+    write_atomically(directory / SYSTEM_FILE_NAME, serialize_system_record(record))
     cookie = directory / "cookie"
     cookie.write_bytes(bytes(range(32)))
     cookie.chmod(0o600)

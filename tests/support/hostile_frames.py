@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import Kind, Sealer
+from quaestor_actors.transport.sealing import FrameKind, Sealer
 
 
 class PickleBomb:
@@ -32,7 +32,7 @@ def hostile_streams(seed: int, port: int, canary: Path) -> Iterator[bytes]:
     forger = Sealer(bytes(32))
     destination = f"127.0.0.1:{port}".encode()
     while True:
-        forged = forger.seal(Kind.DATA, bomb, destination)
+        forged = forger.seal(FrameKind.DATA, bomb, destination)
         altered = bytearray(forged)
         altered[chance.randrange(len(altered))] ^= 0xFF
         yield from (
@@ -40,7 +40,7 @@ def hostile_streams(seed: int, port: int, canary: Path) -> Iterator[bytes]:
             b"%d>%b" % (len(bomb), bomb),
             to_wire(bomb),
             to_wire(forged),
-            to_wire(forger.seal(Kind.ACK, forged[-16:], destination)),
+            to_wire(forger.seal(FrameKind.ACK, forged[-16:], destination)),
             to_wire(bytes(altered)),
             to_wire(forged)[:-1],
             to_wire(forged) + to_wire(bomb),

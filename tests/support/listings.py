@@ -17,38 +17,38 @@ from quaestor_actors.actors.messages.view import (
     TreeView,
     XdsClientView,
 )
-from quaestor_actors.adapters.alerts.outcome import Outcome
-from quaestor_actors.adapters.members.session_usage import Usage
-from quaestor_actors.cli.commands.discover import DiscoveryQuestion, FoundLocation, discover_listing
-from quaestor_actors.cli.commands.doctor import doctor_listing
-from quaestor_actors.cli.commands.health import HealthAnswer, health_listing
-from quaestor_actors.cli.commands.load import Load, load_listing
-from quaestor_actors.cli.commands.notify import NotifyRow, notify_listing
-from quaestor_actors.cli.commands.version import version_listing
+from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
+from quaestor_actors.adapters.members.session_usage import SessionUsage
+from quaestor_actors.cli.commands.discover import DiscoveryQuery, FoundLocation, build_discover_listing
+from quaestor_actors.cli.commands.doctor import build_doctor_listing
+from quaestor_actors.cli.commands.health import HealthAnswer, build_health_listing
+from quaestor_actors.cli.commands.load import ServiceLoadRow, build_load_listing
+from quaestor_actors.cli.commands.notify import NotifyRow, build_notify_listing
+from quaestor_actors.cli.commands.version import build_version_listing
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.owner_record import Owner
-from quaestor_actors.operations.views.events import HostEvent, host_events_listing
-from quaestor_actors.operations.views.explain import Explained
-from quaestor_actors.operations.views.explain_service import ExplainedService, service_listing
-from quaestor_actors.operations.views.hosts import hosts_listing
-from quaestor_actors.operations.views.listing import ShownList
-from quaestor_actors.operations.views.plan import plan_listing
+from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
+from quaestor_actors.operations.views.explain import MemberExplanation
+from quaestor_actors.operations.views.explain_service import ServiceExplanation, build_service_listing
+from quaestor_actors.operations.views.hosts import build_hosts_listing
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.plan import build_plan_listing
 from quaestor_actors.operations.views.registry import (
-    Contents,
-    Health,
     HealthState,
-    LeaseLeft,
+    LocationHealth,
+    RegistryContents,
     RegistryEntry,
-    contents_listing,
+    RemainingLease,
+    build_registry_listing,
 )
-from quaestor_actors.operations.views.status import ClusterStatus, status_listing, with_loads
-from quaestor_actors.operations.views.top import MachineLoad, Measured, top_listing
-from quaestor_actors.operations.views.tree import tree_listing
-from quaestor_actors.operations.views.xds import XdsClientRow, clients_listing
+from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, with_loads
+from quaestor_actors.operations.views.top import MachineLoad, TopMeasurements, build_top_listing
+from quaestor_actors.operations.views.tree import build_tree_listing
+from quaestor_actors.operations.views.xds import XdsClientRow, build_clients_listing
 
 NOW = 1_000_000.0
 
@@ -164,16 +164,16 @@ TROUBLED = ClusterStatus(
 """All colours, reasons longer than any terminal, and terminal commands."""
 
 
-def entry(host: str, *, owner: str = "unknown", record: Owner | None = None, **more: Any) -> RegistryEntry:
+def entry(host: str, *, owner: str = "unknown", record: LeaseOwner | None = None, **more: Any) -> RegistryEntry:
     """Return a registered location, by default of Worker at port 5161."""
     lease = more.pop("lease", None)
     place = {"service_name": "Worker", "host_name": host, "port": 5161, **more}
     return RegistryEntry(location=Location(**place), owner=owner, record=record, lease=lease)
 
 
-HELLO = Owner(cluster="hello-world-of-many-machines", host="a1.rack-7.example.net", pid=4121)
+HELLO = LeaseOwner(cluster="hello-world-of-many-machines", host="a1.rack-7.example.net", pid=4121)
 
-CONTENTS = Contents(
+CONTENTS = RegistryContents(
     source="etcd at 10.0.0.7:2379",
     entries=(
         entry("10.0.0.7"),
@@ -181,32 +181,32 @@ CONTENTS = Contents(
             "10.0.0.8",
             owner=f"{HELLO.cluster} on {HELLO.host}",
             record=HELLO,
-            lease=LeaseLeft(lease=0x7B, left_s=7.31, ttl_s=10.0),
+            lease=RemainingLease(lease=0x7B, left_s=7.31, ttl_s=10.0),
         ),
         entry("::1", scope="blue", use_tls=True, owner="Worker of demo"),
     ),
-    strangers=("services/garbage",),
+    foreign_keys=("services/garbage",),
     has_leases=True,
 )
 
 HEALTHS = {
-    CONTENTS.entries[0].location: Health(state=HealthState.NO_ANSWER, reason="no answer within 2 s"),
-    CONTENTS.entries[2].location: Health(state=HealthState.SERVING),
+    CONTENTS.entries[0].location: LocationHealth(state=HealthState.NO_ANSWER, reason="no answer within 2 s"),
+    CONTENTS.entries[2].location: LocationHealth(state=HealthState.SERVING),
 }
 """There was no time to ask the second service."""
 
-PLAN = Plan(
+PLAN = ChangePlan(
     digest="5c1e07ab-93f2d4c0",
     steps=("prove Worker", "replace Worker", "commit"),
     actions=(
-        Action(
+        PlanAction(
             subject="demo",
             verb="change",
             detail="heartBeatIntervalSeconds: 30 -> 10; memberMaxStartupRetries: 25 -> 5",
             changes=(("heartBeatIntervalSeconds", 30, 10), ("memberMaxStartupRetries", 25, 5)),
         ),
         *(
-            Action(
+            PlanAction(
                 subject=f"Worker/{number}",
                 verb="replace",
                 detail="environmentVariables: PASSWORD changed; ports: not set -> 5161-5164",
@@ -217,8 +217,8 @@ PLAN = Plan(
             )
             for number in range(1, 5)
         ),
-        Action(subject="Worker/5", verb="start", detail="added"),
-        Action(
+        PlanAction(subject="Worker/5", verb="start", detail="added"),
+        PlanAction(
             subject="Report", verb="stop", detail="12 members, no longer configured, and their reason is a long one"
         ),
     ),
@@ -299,7 +299,7 @@ LIMITED = AgentView(
     recent_restarts=(NOW - 70, NOW - 30, NOW - 9),
 )
 
-EXPLAINED = Explained(
+EXPLAINED = MemberExplanation(
     cluster="demo",
     agent=LIMITED,
     member=member(
@@ -319,7 +319,7 @@ EXPLAINED = Explained(
     ),
     members=TROUBLED.tree.members,
     supervisor=actor("agent/Worker", "root", pid=4100, restarts=2),
-    started=None,
+    process_started_at=None,
     events=(EVENTS[3], EVENTS[2]),
     output=("Traceback (most recent call last):", f"no such file: {'/very/long' * 20}\x1b[2J"),
     output_path="/var/log/quaestor/demo/Worker-2.log",
@@ -365,10 +365,10 @@ def load_view(port: int, load: float | None, *, service: str = "Worker") -> Load
     return LoadView(service=service, address=f"localhost:{port}", standing=standing, load=load)
 
 
-MEASURED = Measured(
+MEASURED = TopMeasurements(
     usages={
-        4121: Usage(cpu_percent=12.34, memory_bytes=40_960_000),
-        4123: Usage(cpu_percent=None, memory_bytes=3_000_000_000),
+        4121: SessionUsage(cpu_percent=12.34, memory_bytes=40_960_000),
+        4123: SessionUsage(cpu_percent=None, memory_bytes=3_000_000_000),
     },
     machine=MachineLoad(load_average=5.694, processors=2, memory_percent=61.5),
 )
@@ -407,7 +407,7 @@ XDS_CLIENTS = tuple(
 )
 
 
-SERVICE = ExplainedService(
+SERVICE = ServiceExplanation(
     cluster="demo",
     service="Worker",
     entries=CONTENTS.entries[:2],
@@ -419,16 +419,28 @@ SERVICE = ExplainedService(
 
 
 RECEIVERS = [
-    NotifyRow(name="ops", way="mail", incidents=("Worker/2", "host a3"), unsent=0, problem="", trial=Outcome()),
     NotifyRow(
-        name="slack", way="webhook", incidents=(), unsent=2, problem="", trial=Outcome(problem="HTTP 404 Not Found")
+        name="ops",
+        channel="mail",
+        incidents=("Worker/2", "host a3"),
+        unsent_count=0,
+        problem="",
+        test_outcome=DeliveryOutcome(),
+    ),
+    NotifyRow(
+        name="slack",
+        channel="webhook",
+        incidents=(),
+        unsent_count=2,
+        problem="",
+        test_outcome=DeliveryOutcome(problem="HTTP 404 Not Found"),
     ),
 ]
 
 
-def listings() -> dict[str, ShownList[Any]]:
+def listings() -> dict[str, OutputListing[Any]]:
     """Return one list of each kind, by the name of its JSON schema."""
-    ranked = DiscoveryQuestion(service="Worker", scope="", top=2)
+    ranked = DiscoveryQuery(service="Worker", scope="", top=2)
     found = (
         FoundLocation(service="Worker", scope="", host="localhost", port=5162, use_tls=False),
         FoundLocation(service="Worker", scope="blue", host="fe80::1:2:3:4", port=5161, use_tls=True),
@@ -449,28 +461,30 @@ def listings() -> dict[str, ShownList[Any]]:
         address="localhost:5161", service="Worker", status="NOT_SERVING", reason="the server says so"
     )
     return {
-        "status": status_listing(TROUBLED),
-        "tree": tree_listing(TROUBLED),
-        "registry-list": contents_listing(CONTENTS, HEALTHS),
-        "plan": plan_listing(PLAN, cluster="demo", file="conf/quaestor.cluster.config.yml"),
-        "discover": discover_listing(found, balancer="127.0.0.1:5150", question=ranked),
-        "health": health_listing(verdict),
-        "load": load_listing(Load(address="localhost:5161", service="Worker", scope="", report=report)),
-        "events": host_events_listing([HostEvent(host="", event=event) for event in EVENTS], cluster="demo", zone=UTC),
-        "doctor": doctor_listing(FINDINGS),
-        "notify": notify_listing(RECEIVERS),
-        "version": version_listing(),
-        "hosts": hosts_listing(ON_HOSTS),
-        "explain-service": service_listing(SERVICE, zone=UTC),
-        "xds": clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
-        "status-of-hosts": status_listing(ON_HOSTS),
-        "top": top_listing(with_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),
-        "top-of-hosts": top_listing(with_loads(ON_HOSTS, {"a2": LOADS}, is_complete=False), MEASURED),
-        "tree-of-hosts": tree_listing(ON_HOSTS),
-        "events-of-hosts": host_events_listing(
+        "status": build_status_listing(TROUBLED),
+        "tree": build_tree_listing(TROUBLED),
+        "registry-list": build_registry_listing(CONTENTS, HEALTHS),
+        "plan": build_plan_listing(PLAN, cluster="demo", file="conf/quaestor.cluster.config.yml"),
+        "discover": build_discover_listing(found, balancer="127.0.0.1:5150", query=ranked),
+        "health": build_health_listing(verdict),
+        "load": build_load_listing(ServiceLoadRow(address="localhost:5161", service="Worker", scope="", report=report)),
+        "events": build_host_events_listing(
+            [HostEvent(host="", event=event) for event in EVENTS], cluster="demo", zone=UTC
+        ),
+        "doctor": build_doctor_listing(FINDINGS),
+        "notify": build_notify_listing(RECEIVERS),
+        "version": build_version_listing(),
+        "hosts": build_hosts_listing(ON_HOSTS),
+        "explain-service": build_service_listing(SERVICE, zone=UTC),
+        "xds": build_clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
+        "status-of-hosts": build_status_listing(ON_HOSTS),
+        "top": build_top_listing(with_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),
+        "top-of-hosts": build_top_listing(with_loads(ON_HOSTS, {"a2": LOADS}, is_complete=False), MEASURED),
+        "tree-of-hosts": build_tree_listing(ON_HOSTS),
+        "events-of-hosts": build_host_events_listing(
             [HostEvent(host=f"a{number}", event=event) for number, event in enumerate(EVENTS, start=1)],
             cluster="demo",
             zone=UTC,
-            notes=["there are older events on a3 itself"],
+            remarks=["there are older events on a3 itself"],
         ),
     }

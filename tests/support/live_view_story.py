@@ -7,8 +7,8 @@ from quaestor_actors.core.balancing.live_view import (
     Event,
     HealthChanged,
     LiveView,
-    LoadAsked,
     LoadReported,
+    LoadRequested,
     LocationsChanged,
     decide,
     discover,
@@ -47,7 +47,7 @@ class Story:
     def serve(self, *registrations: Registration, report: LoadReport = IDLE) -> None:
         for each in registrations:
             self.on(HealthChanged(registration=each, health=Health.SERVING, detail="serving"))
-            self.on(LoadAsked(registration=each), LoadReported(registration=each, report=report))
+            self.on(LoadRequested(registration=each), LoadReported(registration=each, report=report))
 
     def top(self, count: int = 1, *, service: str = "Worker", scope: str = "") -> list[int]:
         found, self.view = discover_top(
@@ -60,6 +60,6 @@ class Story:
         return [location.port for location in found]
 
     def reason(self, one: Registration) -> str:
-        entry = self.view.entry(one)
+        entry = self.view.find_entry(one)
         assert entry is not None
         return entry.reason

@@ -13,7 +13,7 @@ from random import Random
 from support.hostile_frames import PickleBomb
 
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import MAX_AGE_S, Kind, Sealer
+from quaestor_actors.transport.sealing import MAX_AGE_S, FrameKind, Sealer
 
 MOST_OPEN = 100
 """The limit of connections that are open at the same time."""
@@ -28,7 +28,7 @@ class Forger:
         self._cookie = cookie
         self._bomb = ANOTHER_PORT + b" " + pickle.dumps(PickleBomb(canary))
 
-    def _sealed(self, destination: bytes, *, kind: Kind = Kind.DATA, age_s: float = 0.0) -> bytes:
+    def _sealed(self, destination: bytes, *, kind: FrameKind = FrameKind.DATA, age_s: float = 0.0) -> bytes:
         return Sealer(self._cookie, lambda: time.time() - age_s).seal(kind, self._bomb, destination)
 
     def _wire(self, destination: bytes) -> bytearray:
@@ -67,11 +67,11 @@ class Forger:
 
     def acknowledgement(self, destination: bytes, chance: Random) -> bytes:
         """The frame acknowledges a message that was never sent."""
-        return to_wire(self._sealed(destination, kind=chance.choice([Kind.ACK, Kind.NAK])))
+        return to_wire(self._sealed(destination, kind=chance.choice([FrameKind.ACK, FrameKind.NAK])))
 
     def other_cookie(self, destination: bytes, chance: Random) -> bytes:
         """The frame is sealed with the cookie of another cluster."""
-        return to_wire(Sealer(chance.randbytes(32)).seal(Kind.DATA, self._bomb, destination))
+        return to_wire(Sealer(chance.randbytes(32)).seal(FrameKind.DATA, self._bomb, destination))
 
     def unsealed(self, destination: bytes, chance: Random) -> bytes:
         """Only the content, in our framing or in that of stock Thespian."""

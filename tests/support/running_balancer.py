@@ -10,8 +10,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from support.grpc_servers import Heard
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.balancing.balancer import Balancer, LocationStatus
-from quaestor_actors.core.balancing.live_view import Offering
+from quaestor_actors.adapters.balancing.balancer import BalancerServer, LocationStatus
+from quaestor_actors.core.balancing.live_view import OfferStatus
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.rpc import service_discovery_pb2, service_discovery_pb2_grpc
@@ -24,7 +24,7 @@ class RunningBalancer:
 
     def __init__(self, *, directory: Path | None = None, **spec: Any) -> None:
         self.heard = Heard()
-        self.balancer = Balancer(
+        self.balancer = BalancerServer(
             BalancerSpec(**{"host_name": "127.0.0.1", "port": 0, **spec}),
             directory=directory,
             on_notice=self.heard,
@@ -57,22 +57,22 @@ class RunningBalancer:
 
     def status_of(self, one: Registration) -> LocationStatus | None:
         """Return the balancer's status of a location; None if it is not registered."""
-        locations = self.balancer.status().locations
+        locations = self.balancer.build_status().locations
         return next((each for each in locations if each.registration == one), None)
 
     def expect_offered(self, *registrations: Registration) -> None:
         """Wait until all these locations are offered."""
         for one in registrations:
-            self._expect(one, Offering.OFFERED)
+            self._expect(one, OfferStatus.OFFERED)
 
     def expect_withheld(self, one: Registration) -> str:
         """Wait until the location is withheld, and return the reason."""
-        return self._expect(one, Offering.WITHHELD).reason
+        return self._expect(one, OfferStatus.WITHHELD).reason
 
-    def _expect(self, one: Registration, standing: Offering) -> LocationStatus:
+    def _expect(self, one: Registration, standing: OfferStatus) -> LocationStatus:
         def there() -> LocationStatus | None:
             status = self.status_of(one)
-            return status if status is not None and status.standing is standing else None
+            return status if status is not None and status.status is standing else None
 
         what = f"{one} to be {standing}; is {self.status_of(one)}"
         status = wait_until(there, DEADLINE_S, what)

@@ -14,32 +14,32 @@ from typing import Any
 
 from support.simple_traffic import SimpleTraffic
 
-from quaestor_actors.actors.outside import Outside
-from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerStatus, LocationStatus, Notice
+from quaestor_actors.actors.environment import ActorEnvironment
+from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerStatus, LocationStatus
 from quaestor_actors.adapters.balancing.frontend import FrontendState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
+from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_here import StoreHere
 from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, StoreThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
-from quaestor_actors.adapters.machine.descriptors import Descriptors
+from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.machine.timer import Timer
-from quaestor_actors.adapters.members import fencing_watchdog, start_needs
+from quaestor_actors.adapters.members import fencing_watchdog, start_prerequisites
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.output.file_watch import FileWatch
+from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.core.agent.launch import LaunchSpec
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationOffered, Offering, ServiceLocations
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationOffered, OfferStatus, ServiceLocations
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.objections import Protocols, count_calls, find_objection
+from quaestor_actors.core.balancing.objections import ProtocolViews, count_calls, find_objection
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, Place
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, ServiceAddress
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.registry.registrar_state import Event
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, Slot
 from quaestor_actors.core.store import Store
@@ -81,15 +81,15 @@ class FakeDescriptors:
     """Has each descriptor watched by itself: they are only numbers."""
 
     def __init__(self) -> None:
-        self.to_watch: dict[int, None] = {}
+        self.fds_to_watch: dict[int, None] = {}
 
     def add(self, descriptor: int) -> None:
-        self.to_watch[descriptor] = None
+        self.fds_to_watch[descriptor] = None
 
     def remove(self, descriptor: int) -> None:
-        del self.to_watch[descriptor]
+        del self.fds_to_watch[descriptor]
 
-    def ready(self, found: Iterable[int]) -> list[int]:
+    def list_readable(self, found: Iterable[int]) -> list[int]:
         return list(found)
 
 
@@ -98,7 +98,7 @@ class NoFileWatch:
 
     fd = None
 
-    def add(self, _path: Path) -> None:
+    def watch_file(self, _path: Path) -> None:
         """Watch nothing."""
 
 
@@ -140,7 +140,7 @@ class SeenProcesses(FakeProcesses):
         """What each member has inherited at its last start, by its name."""
 
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
-        if (process := self._of(watched)).is_alive:
+        if (process := self._get_process(watched)).is_alive:
             self.on_signal(process, number)
         super().signal_group(watched, number)
 
@@ -232,7 +232,7 @@ class DirectLink:
         stores: Sequence[Store],
         *,
         prefix: str,
-        owner: Owner | None,
+        owner: LeaseOwner | None,
         on_event: Callable[[Event], None],
         on_crash: Callable[[BaseException], None],
     ) -> None:
@@ -276,7 +276,7 @@ class RecordingBalancer:
         world: World,
         spec: BalancerSpec,
         *,
-        on_notice: Callable[[Notice], None],
+        on_notice: Callable[[BalancerNotice], None],
         number: int,
         **_: Any,
     ) -> None:
@@ -293,18 +293,18 @@ class RecordingBalancer:
     def start(self) -> int:
         return self._spec.port
 
-    def xds_clients(self) -> tuple[XdsClient, ...]:
+    def list_xds_clients(self) -> tuple[XdsClient, ...]:
         return self.clients
 
     def reject(self, client: XdsClient, rejection: Rejection) -> None:
         self._on_notice(XdsRejected(client=client, rejection=rejection))
 
-    def status(self) -> BalancerStatus:
+    def build_status(self) -> BalancerStatus:
         """Every location is offered."""
         locations = (
             LocationStatus(
                 registration=each,
-                standing=Offering.OFFERED,
+                status=OfferStatus.OFFERED,
                 reason="",
                 report=None,
                 load=0.5,
@@ -335,16 +335,16 @@ class RecordingBalancer:
 
     def follow_traffic(self) -> None:
         if self.traffic is not None:
-            self.traffic.follow(self.known, self._clock.now())
+            self.traffic.track_member(self.known, self._clock.now())
 
-    def count_calls(self, places: Sequence[Place]) -> tuple[CountedCalls, ...]:
+    def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[CountedCalls, ...]:
         self.looks += 1
         self.follow_traffic()
         return () if self.traffic is None else count_calls(self._view(lambda _: False), places, self.traffic.counts)
 
     def find_objections(self, questions: Iterable[OfferQuestion]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise."""
-        return tuple(find_objection(self._view(self._withholds), question, Protocols()) for question in questions)
+        return tuple(find_objection(self._view(self._withholds), question, ProtocolViews()) for question in questions)
 
     def _view(self, withholds: Callable[[Registration], bool]) -> LiveView:
         entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
@@ -352,7 +352,9 @@ class RecordingBalancer:
             entry = LiveEntry(registration=registration).with_health(Health.SERVING, "")
             report = LoadReport(request_capacity=0 if withholds(registration) else 1, current_requests=0)
             entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_report(report, now=0)
-        return LiveView(services={key: ServiceLocations().with_exactly(found) for key, found in entries.items()})
+        return LiveView(
+            services={key: ServiceLocations().with_all_entries_replaced(found) for key, found in entries.items()}
+        )
 
     def drain(self, grace_s: float) -> None:
         """There are no clients."""
@@ -459,25 +461,25 @@ class World:
         """The replacements for the adapters that actors create."""
         return {
             Timer: lambda **_: self.clock.timer(),
-            Descriptors: FakeDescriptors,
-            FileWatch: NoFileWatch,
-            start_needs.lacking: lambda spec: self.lacking.get(spec.agent_type, ""),
+            DescriptorSet: FakeDescriptors,
+            OneShotFileWatch: NoFileWatch,
+            start_prerequisites.describe_missing_prerequisite: lambda spec: self.lacking.get(spec.agent_type, ""),
             EtcdStore: lambda *_, **__: self.store,
             FloatingProcesses: partial(Marked, self),
-            fencing_watchdog.start: lambda _: self._start_warden(),
+            fencing_watchdog.ensure_watchdog: lambda _: self._start_warden(),
             Mailbox: self._new_mailbox,
             LoopThread: FakeLoop,
             HealthWatch: lambda timing, on_report, **_: WorldProbe(self, timing, on_report),
             IdlenessWatch: lambda loop, on_idle: WorldIdleness(self, on_idle),  # noqa: ARG005 - by name
             MemoryStore: lambda: MemoryStore(self.clock.now),
             StoreThread: partial(DirectLink, self),
-            StoreHere: lambda store, **others: DirectLink(self, [store], owner=None, **others),
-            Balancer: partial(RecordingBalancer, self),
+            InlineStoreRunner: lambda store, **others: DirectLink(self, [store], owner=None, **others),
+            BalancerServer: partial(RecordingBalancer, self),
         }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SimpleOutside(Outside):
+class SimpleOutside(ActorEnvironment):
     """An outside world with replaced adapters."""
 
     substitutes: Mapping[Any, Callable[..., Any]]

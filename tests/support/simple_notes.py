@@ -12,7 +12,7 @@ from typing import Any
 from support.bystander import Bystander
 
 from quaestor_actors.adapters.records.state_file import StateFile
-from quaestor_actors.core.agent.state import Group
+from quaestor_actors.core.agent.state import AgentState
 
 
 @dataclass(slots=True, kw_only=True)
@@ -43,7 +43,7 @@ class SimpleNotes(StateFile):
         super().__init__(path)
         self._disk = disk
 
-    def save(self, group: Group) -> None:
+    def save(self, group: AgentState) -> None:
         super().save(group)
         self._disk.bystander.sees_notes(str(self.path), group)
 
@@ -51,13 +51,13 @@ class SimpleNotes(StateFile):
         super().remove()
         self._disk.bystander.sees_loss_of_notes(str(self.path))
 
-    def _replace(self, group: Group) -> None:
+    def _rewrite_file(self, group: AgentState) -> None:
         self._disk.write()
-        super()._replace(group)
+        super()._rewrite_file(group)
 
-    def _append(self, records: list[dict[str, Any]]) -> None:
+    def _append_records(self, records: list[dict[str, Any]]) -> None:
         size = self.path.stat().st_size
-        super()._append(records)
+        super()._append_records(records)
         try:
             self._disk.write()
         except BaseException:

@@ -25,7 +25,7 @@ from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import ProcessActor, TreeActor
 from quaestor_actors.actors.carrier import Carrier
 from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor
-from quaestor_actors.actors.messages.supervision import CarriedAddress, Several, ToCarried
+from quaestor_actors.actors.messages.supervision import CarriedActorMessage, CarriedAddress, MessageBatch
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.testing.clock import FakeTimer
@@ -65,16 +65,16 @@ class SimpleSystem:
         self.processes.on_spawn = self._spawned
         self.processes.on_signal = self._signalled
         self.processes.on_look = self._may_die
-        self._real = (TreeActor.outside, logging.root.level, resource.getrlimit(resource.RLIMIT_NOFILE))
-        TreeActor.outside = SimpleOutside(
+        self._real = (TreeActor.env, logging.root.level, resource.getrlimit(resource.RLIMIT_NOFILE))
+        TreeActor.env = SimpleOutside(
             clock=self.clock.now,
             boot_clock=self.clock.now,
             wall_clock=self.clock.wall_clock,
-            draw=self.random.random,
+            random_fraction=self.random.random,
             processes=self.processes,
             ports=self.processes,
-            newest_child_pid=self._newest_child_pid,
-            longest_wait_s=lambda pid: self.world.waited_s.get(pid, 0.0),
+            get_newest_child_pid=self._newest_child_pid,
+            measure_longest_cpu_wait_s=lambda pid: self.world.waited_s.get(pid, 0.0),
             set_title=lambda _title: None,
             log_to_stderr=lambda _level: None,
             substitutes={**self.world.substitutes(), StateFile: self.disk.make_notes},
@@ -82,7 +82,7 @@ class SimpleSystem:
 
     def close(self) -> None:
         """Restore the real outside world."""
-        TreeActor.outside, level, limits = self._real
+        TreeActor.env, level, limits = self._real
         logging.root.setLevel(level)
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
         self.world.close()
@@ -101,14 +101,16 @@ class SimpleSystem:
     def actors(self) -> dict[str, TreeActor]:
         """The live actors that have got their identity, by name."""
         found = [each for address in self._actors if hasattr(each := self._instance(address), "identity")]
-        carried = {name: actor for each in found if isinstance(each, Carrier) for name, actor in each.carried.items()}
+        carried = {
+            name: actor for each in found if isinstance(each, Carrier) for name, actor in each.carried_actors.items()
+        }
         return {each.identity.name: each for each in found} | carried
 
-    def address_of(self, name: str) -> Any:
+    def parse_address(self, name: str) -> Any:
         """Return the address of a live actor."""
         for address in self._actors:
             match self._instance(address):
-                case Carrier() as carrier if name in carrier.carried:
+                case Carrier() as carrier if name in carrier.carried_actors:
                     return CarriedAddress(process=carrier.myAddress, name=name)
                 case ProcessActor() as actor if hasattr(actor, "identity") and actor.identity.name == name:
                     return actor.myAddress
@@ -116,11 +118,11 @@ class SimpleSystem:
 
     def process_of_actor(self, name: str) -> FakeProcess:
         """Return the process in which an actor runs."""
-        address = self.address_of(name)
+        address = self.parse_address(name)
         address = address.process if isinstance(address, CarriedAddress) else address
         return self._actors[address.actorAddressString]
 
-    def create(self, actor_class: type[ProcessActor]) -> Any:
+    def create_actor(self, actor_class: type[ProcessActor]) -> Any:
         """Create a top-level actor, and return its address."""
         address = self._system.createActor(actor_class)
         self._new_process(address.actorAddressString)
@@ -132,7 +134,7 @@ class SimpleSystem:
     def send(self, address: Any, message: Any) -> None:
         """Send a message from outside, without delivering it yet."""
         if isinstance(address, CarriedAddress):
-            message, address = ToCarried(name=address.name, message=message), address.process
+            message, address = CarriedActorMessage(name=address.name, message=message), address.process
         self._base._pendingSends.append(PendingSend(self._base.actorRegistry[EXTERNAL].address, message, address))
 
     def release_held(self) -> None:
@@ -216,13 +218,13 @@ class SimpleSystem:
         return self._new_process(owner._myRef._yung[-1].actorAddressString)
 
     def _send(self, sender: Any, receiver: Any, message: Any) -> None:
-        if isinstance(message, Several):
+        if isinstance(message, MessageBatch):
             # Each of them may be lost, late, or the last one before the end.
             for each in message.messages:
                 self._send(sender, receiver, each)
             return
         self._may_die()
-        content = message.message if isinstance(message, ToCarried) else message
+        content = message.message if isinstance(message, CarriedActorMessage) else message
         self.bystander.sees_message(sender.actorAddressString, content)
         pending = self._base._pendingSends
         match self.fates.pop(type(content), ""):
@@ -248,7 +250,7 @@ class SimpleSystem:
         if self.dies_after is None or actor is None or not hasattr(actor, "identity"):
             return
         name, left = self.dies_after
-        if actor.identity.name == name or (isinstance(actor, Carrier) and name in actor.carried):
+        if actor.identity.name == name or (isinstance(actor, Carrier) and name in actor.carried_actors):
             self.dies_after = (name, left - 1) if left else None
             if not left:
                 raise ActorKilled
@@ -285,21 +287,21 @@ class SimpleSystem:
     def _release(self, actor: ProcessActor) -> None:
         for timer in _timers(actor):
             timer.set(None)
-        self.processes.close(*actor._watched)
+        self.processes.close(*actor._handlers_by_fd)
         match actor:
             case Carrier():
-                for each in actor.carried.values():
+                for each in actor.carried_actors.values():
                     if isinstance(each, AgentSupervisor) and hasattr(each, "_processes"):
                         self.processes.disown(f"{each._processes._agent_tag} ")
             case RegistryActor() | CoordinatorActor() if hasattr(actor, "_link"):
                 actor._link.stop()
-            case ProberActor() if hasattr(actor, "_idleness"):
+            case ProberActor() if hasattr(actor, "_idleness_watch"):
                 for probes in actor._health_watches.values():
                     self.world.probes.remove(probes)  # type: ignore[arg-type]  # the outside has made a fake one
-                self.world.idleness.remove(actor._idleness)  # type: ignore[arg-type]  # likewise
+                self.world.idleness.remove(actor._idleness_watch)  # type: ignore[arg-type]  # likewise
 
 
 def _timers(actor: ProcessActor) -> list[FakeTimer]:
     # The coordinator has a second timer, for its deadline by the boot clock.
     own: list[FakeTimer] = [actor._timer]  # type: ignore[list-item]  # the outside has made a fake one
-    return [*own, actor._deadline] if isinstance(actor, CoordinatorActor) else own  # type: ignore[list-item]  # likewise
+    return [*own, actor._deadline_timer] if isinstance(actor, CoordinatorActor) else own  # type: ignore[list-item]  # likewise

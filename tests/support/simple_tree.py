@@ -11,13 +11,13 @@ from typing import Any
 from support.bystander import member_of
 from support.simple_system import SimpleSystem
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.launcher import Reload, StartRoot
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.launcher import ReloadSpec, StartRoot
 from quaestor_actors.actors.messages.operator import CommandRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.supervision import Identity, Stop, Stopped
+from quaestor_actors.actors.messages.supervision import ActorIdentity, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import MemberView, TreeView
-from quaestor_actors.core.changes.plan import former_agents
+from quaestor_actors.core.changes.plan import list_removed_agents
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.daemon.root.root import RootSupervisor
@@ -35,7 +35,7 @@ class SimpleTree(SimpleSystem):
         super().__init__(seed=seed)
         self.spec = spec
         self.former: tuple[AgentSpec, ...] = ()
-        self.folder = folder
+        self.directory = folder
         self._requests = 0
         for name in ("agents", "logs"):
             (folder / name).mkdir()
@@ -44,23 +44,23 @@ class SimpleTree(SimpleSystem):
     def launch(self) -> None:
         """Start the cluster, for the first time or again after it has stopped."""
         self.incarnation = 0
-        self._stop: Stop | None = None
+        self._stop: StopActor | None = None
         self._heard_before = len(self.heard)
         self.bystander.knows_gates(self.spec.agents)
         self._start_root()
 
     def _start_root(self) -> None:
         self.incarnation += 1
-        self.root = self.create(RootSupervisor)
+        self.root = self.create_actor(RootSupervisor)
         self.send(
             self.root,
             StartRoot(
-                identity=Identity(cluster=self.spec.name, name="root", incarnation=self.incarnation),
+                identity=ActorIdentity(cluster=self.spec.name, name="root", incarnation=self.incarnation),
                 spec=self.spec,
                 environment=(),
-                state_directory=self.folder / "agents",
-                log_directory=self.folder / "logs",
-                former=self.former,
+                state_directory=self.directory / "agents",
+                log_directory=self.directory / "logs",
+                removed_agents=self.former,
             ),
         )
         if self._stop is not None:
@@ -70,7 +70,7 @@ class SimpleTree(SimpleSystem):
 
     @property
     def has_stopped(self) -> bool:
-        return any(isinstance(message, Stopped) for message in self.heard[self._heard_before :])
+        return any(isinstance(message, ActorStopped) for message in self.heard[self._heard_before :])
 
     @property
     def members(self) -> dict[str, list[FakeProcess]]:
@@ -98,7 +98,7 @@ class SimpleTree(SimpleSystem):
     @property
     def states(self) -> dict[str, str]:
         """The state of each member in the status."""
-        return {each.member: each.state for each in self.status().members}
+        return {each.member: each.state for each in self.fetch_status().members}
 
     def starts_of(self, member: str) -> list[FakeProcess]:
         """Return every process that was ever started for a member."""
@@ -106,7 +106,7 @@ class SimpleTree(SimpleSystem):
 
     # Operators
 
-    def status(self) -> TreeView:
+    def fetch_status(self) -> TreeView:
         """Ask until a root lives long enough to answer."""
         while True:
             self._requests += 1
@@ -118,23 +118,23 @@ class SimpleTree(SimpleSystem):
 
     def shown(self, name: str) -> MemberView:
         """Return a member from the status."""
-        return next(each for each in self.status().members if each.member == name)
+        return next(each for each in self.fetch_status().members if each.member == name)
 
-    def command(self, command: Command, *selectors: str) -> None:
+    def command(self, command: MemberCommand, *selectors: str) -> None:
         self._requests += 1
         self.send(self.root, CommandRequest(request_id=str(self._requests), command=command, selectors=selectors))
         self.settle()
 
     def reload(self, spec: ClusterSpec) -> None:
-        self.former = former_agents(self.spec, spec, self.former)
+        self.former = list_removed_agents(self.spec, spec, self.former)
         self.spec = spec
         self.bystander.knows_gates(())
         self.bystander.has_changed = True
-        self.send(self.root, Reload(spec=spec))
+        self.send(self.root, ReloadSpec(spec=spec))
         self.settle()
 
     def stop(self, *, force: bool = False) -> None:
-        self._stop = Stop(force=force)
+        self._stop = StopActor(force=force)
         self.send(self.root, self._stop)
         self.settle()
 

@@ -57,7 +57,7 @@ class SimEtcdStore(EtcdStore):
         log = logging.getLogger("simulated")
         super().__init__(spec, environ={}, log=log, keep_alive_timeout_s=keep_alive_timeout_s)
         self._on_close = on_close
-        self._has_others = has_others
+        self._has_other_members = has_others
 
     @property
     def server(self) -> str:
@@ -66,10 +66,10 @@ class SimEtcdStore(EtcdStore):
     def leave(self) -> None:
         """Go to the next server, because another kind of call has failed."""
         self._connection = None
-        self._turn += 1
+        self._failovers += 1
         self._on_close()
 
-    def _open(self) -> Any:
+    def _ensure_connection(self) -> Any:
         if self._connection is None:
             self._connection = SimConnection(self.address, self._on_close)  # type: ignore[assignment]
         return self._connection

@@ -17,31 +17,31 @@ from testbed.etcd import run_etcd
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.memory import MemoryStore
-from quaestor_actors.adapters.etcd.store import PAGE_KEYS, RESPONSE_TIMEOUT_S, EtcdStore
+from quaestor_actors.adapters.etcd.store import MAX_PAGE_KEYS, RESPONSE_TIMEOUT_S, EtcdStore
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Store
 from quaestor_actors.testing.store_contract import (
-    DEADLINE_S,
+    EVENT_TIMEOUT_S,
     StoreHarness,
-    events_of,
-    next_batch,
-    until_answered,
-    watching,
+    collect_events,
+    open_watch,
+    read_next_batch,
+    retry_until_available,
 )
 
 __all__ = [
-    "DEADLINE_S",
+    "EVENT_TIMEOUT_S",
     "KINDS",
     "MakeWorld",
     "OurStore",
     "World",
-    "events_of",
-    "next_batch",
+    "collect_events",
     "on_loop",
     "open_etcd",
+    "open_watch",
+    "read_next_batch",
+    "retry_until_available",
     "run_kind",
-    "until_answered",
-    "watching",
 ]
 
 NOBODY: Mapping[str, str] = MappingProxyType({})
@@ -121,7 +121,7 @@ class OurStore(StoreHarness):
     """Describes our stores to the contract. The test module needs a fixture `make_world`."""
 
     shares_data: bool
-    many_keys = PAGE_KEYS + 50
+    many_keys = MAX_PAGE_KEYS + 50
 
     @pytest.fixture(autouse=True)
     def _take_world(self, make_world: MakeWorld) -> None:

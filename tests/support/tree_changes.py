@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from support.simple_tree import SimpleTree
 
-from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
-from quaestor_actors.core.changes.plan import Plan
+from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadSpec
+from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
-from quaestor_actors.core.changes.verdict import Change, Verdict
+from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -19,21 +19,21 @@ class TreeChanges:
     def __init__(self, tree: SimpleTree) -> None:
         self._tree, self._number, self._new = tree, 1, tree.spec
 
-    def begin(self, *agents: AgentSpec, goes_back: bool = False) -> Plan:
+    def choose_start_spec(self, *agents: AgentSpec, goes_back: bool = False) -> ChangePlan:
         """Put these agents on trial, and return the plan."""
         tree = self._tree
         self._number, self._new = self._number + 1, replace(tree.spec, agents=agents)
-        members = {each.member: RunningMember(has_completed=each.completed) for each in tree.status().members}
-        planned = plan_change(tree.spec, None, self._new, members, goes_back=goes_back)
+        members = {each.member: RunningMember(has_completed=each.completed) for each in tree.fetch_status().members}
+        planned = plan_change(tree.spec, None, self._new, members, is_rollback=goes_back)
         tree.bystander.knows_gates(())
         tree.bystander.has_changed = True
-        change = Change(number=self._number, former=tree.spec, steps=planned.steps)
-        tree.send(tree.root, Reload(spec=self._new, change=change, plan=planned.plan))
+        change = ConfigurationChange(number=self._number, previous_spec=tree.spec, steps=planned.steps)
+        tree.send(tree.root, ReloadSpec(spec=self._new, change=change, plan=planned.plan))
         tree.pass_time(1.0)
         return planned.plan
 
     @property
-    def verdict(self) -> Verdict | None:
+    def verdict(self) -> ChangeVerdict | None:
         """The root's verdict on the last change; None: there is none yet."""
         verdicts = (each.verdict for each in self._tree.heard if isinstance(each, ChangeJudged))
         return next((each for each in verdicts if each.number == self._number), None)
@@ -41,7 +41,7 @@ class TreeChanges:
     def commit(self) -> None:
         """Wait until the change is proven, and make it the last good one."""
         self._tree.pass_time(12.0)
-        assert self.verdict == Verdict(number=self._number)
+        assert self.verdict == ChangeVerdict(number=self._number)
         self._tree.reload(self._new)
 
     def roll_back(self) -> None:

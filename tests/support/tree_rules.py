@@ -14,13 +14,13 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from support.bystander import member_of
 from support.simple_tree import FIRST_PORT, SimpleTree
 
-from quaestor_actors.actors.agent.offer_requests import DELAYS_S
+from quaestor_actors.actors.agent.offer_requests import DELAY_LIMITS_S
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.agent import AgentChanged, Command
-from quaestor_actors.actors.messages.prober import HealthNews
-from quaestor_actors.actors.messages.registry import Announce, Deregister, Register
+from quaestor_actors.actors.messages.agent import AgentChanged, MemberCommand
+from quaestor_actors.actors.messages.prober import HealthUpdate
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.core.agent.group import member_names
+from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
@@ -32,7 +32,7 @@ QUIET_S = 90.0
 """Without faults everything is at rest after this time: all back-offs, deadlines and windows are shorter."""
 MEMORY_DISK = Path("/dev/shm")  # noqa: S108 - a fast disk, if there is one; the directory in it is private
 SIGNS_OF_HEALTH = st.sampled_from([Health.SERVING, Health.NOT_SERVING, Health.UNREACHABLE])
-MESSAGES = st.sampled_from([HealthNews, AgentChanged, Register, Deregister, Announce])
+MESSAGES = st.sampled_from([HealthUpdate, AgentChanged, RegisterLocations, DeregisterLocations, AnnounceRegistrations])
 
 
 class TreeRules(RuleBasedStateMachine):
@@ -207,10 +207,10 @@ class TreeRules(RuleBasedStateMachine):
     def health_news_comes_after_a_restart(self, data: st.DataObject, health: Health) -> None:
         self.tree.settle()
         if process := self.some_member(data):
-            self.tree.fates[HealthNews] = "held"
+            self.tree.fates[HealthUpdate] = "held"
             self.tree.world.healths[process.start_ticks] = health
             self.settle()
-            self.tree.fates.pop(HealthNews, None)
+            self.tree.fates.pop(HealthUpdate, None)
             self.tree.processes.exit(process, 1)
             self.tree.settle()
             before = self.tree.pids
@@ -220,13 +220,13 @@ class TreeRules(RuleBasedStateMachine):
 
     # Operators and time
 
-    def command(self, command: Command, name: str) -> None:
-        if command is not Command.STOP:
+    def command(self, command: MemberCommand, name: str) -> None:
+        if command is not MemberCommand.STOP:
             self.stopped = {name for name in self.stopped if not name.startswith(name)}
         self.check_starts()
         self.tree.command(command, name)
         self.half_way = None
-        if command is Command.STOP and (view := self.view()) is not None:
+        if command is MemberCommand.STOP and (view := self.view()) is not None:
             going = {"stopped", "stopping", "draining"}
             self.stopped |= {m.member for m in view.members if m.member.startswith(name) and m.state in going}
 
@@ -235,7 +235,7 @@ class TreeRules(RuleBasedStateMachine):
         self.tree.reload(spec)
         if any(len(processes) > 1 for processes in self.tree.members.values()):
             # The question about each successor may reach the balancer before its registration, and is repeated.
-            self.tree.pass_time(2 * len(self.tree.members) * DELAYS_S[0])
+            self.tree.pass_time(2 * len(self.tree.members) * DELAY_LIMITS_S[0])
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 6.0, 20.0, 70.0]))
     def time_passes(self, seconds: float) -> None:
@@ -252,7 +252,7 @@ class TreeRules(RuleBasedStateMachine):
         """Return the status if everything is at rest and every actor runs; else None."""
         if self.half_way is not None:
             return None
-        view = self.tree.status()
+        view = self.tree.fetch_status()
         return view if all(each.state == "running" for each in view.actors) else None
 
     def strangers(self) -> list[FakeProcess]:
@@ -354,7 +354,7 @@ class TreeRules(RuleBasedStateMachine):
         tree.pass_time(QUIET_S)
         self.check_starts()
         self.stopped.clear()
-        tree.command(Command.START, *(each.agent_type for each in tree.spec.agents))
+        tree.command(MemberCommand.START, *(each.agent_type for each in tree.spec.agents))
         tree.pass_time(QUIET_S / 3)
         self.members_complete()
         view = self.view()
@@ -404,4 +404,4 @@ class TreeRules(RuleBasedStateMachine):
 
 def names_of(spec: ClusterSpec) -> set[str]:
     """Return all configured members."""
-    return {name for each in spec.agents for name in member_names(each.agent_type, each.process_count)}
+    return {name for each in spec.agents for name in list_member_names(each.agent_type, each.process_count)}

@@ -7,12 +7,12 @@ from typing import Any
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.clients import Rejection, XdsClient
-from quaestor_actors.core.xds.localities import Member, Service
-from quaestor_actors.core.xds.user_agents import Dialect
+from quaestor_actors.core.xds.localities import XdsEndpoint, XdsService
+from quaestor_actors.core.xds.user_agents import ClientDialect
 
-GRPC = Dialect(weighs_itself=True, is_envoy=False)
-NODE = Dialect(weighs_itself=False, is_envoy=False)
-ENVOY = Dialect(weighs_itself=True, is_envoy=True)
+GRPC = ClientDialect(supports_client_side_wrr=True, is_envoy=False)
+NODE = ClientDialect(supports_client_side_wrr=False, is_envoy=False)
+ENVOY = ClientDialect(supports_client_side_wrr=True, is_envoy=True)
 
 BAD_POLICY = Rejection(kind="cluster", resource="Worker", reason="errors validating Cluster resource: lb_policy")
 
@@ -34,12 +34,14 @@ def client(port: int = 43210, **changes: Any) -> XdsClient:
     return XdsClient(**(values | changes))
 
 
-def member(port: int, weight: float | None = 1.0, *, host: str = "10.0.0.1", **changes: Any) -> Member:
+def member(port: int, weight: float | None = 1.0, *, host: str = "10.0.0.1", **changes: Any) -> XdsEndpoint:
     """Return a member of Worker that counts its own failures."""
     location = Location(service_name="Worker", host_name=host, port=port)
-    return Member(location=location, address=host, host=host, weight=weight, **{"counts_failures": True, **changes})
+    return XdsEndpoint(
+        location=location, address=host, host=host, weight=weight, **{"counts_failures": True, **changes}
+    )
 
 
-def service(*members: Member, affinity_key: str | None = None, **changes: Any) -> Service:
+def service(*members: XdsEndpoint, affinity_key: str | None = None, **changes: Any) -> XdsService:
     """Return the service Worker."""
-    return Service(spec=ServiceSpec(name="Worker", affinity_key=affinity_key), members=members, **changes)
+    return XdsService(spec=ServiceSpec(name="Worker", affinity_key=affinity_key), members=members, **changes)

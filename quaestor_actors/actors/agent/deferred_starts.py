@@ -1,4 +1,4 @@
-"""Starts an agent's members, and holds back those that must not run beside another process, here or on another host."""
+"""Starts an agent's members, and defers those that must not run while another process does, here or elsewhere."""
 
 from __future__ import annotations
 
@@ -6,116 +6,130 @@ import signal
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from quaestor_actors.actors.agent.member_orphans import KILL_TIMEOUT_S, MemberOrphans
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
-from quaestor_actors.actors.agent.member_remains import PATIENCE_S, MemberRemains
-from quaestor_actors.actors.agent.specifications import Specifications
-from quaestor_actors.actors.outside import Ports
-from quaestor_actors.core.agent.launch import fingerprints, launch_spec
-from quaestor_actors.core.agent.state import Event, Group, MemberFact
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.environment import PortOperations
+from quaestor_actors.core.agent.launch import build_launch_spec, compute_fingerprints
+from quaestor_actors.core.agent.state import AgentState, Event, MemberFactReported
 from quaestor_actors.core.hosts import floating_step
 from quaestor_actors.core.hosts.floating_step import FloatingStep
-from quaestor_actors.core.member.state import EndRemains, Fact, PortHeld, Spawn, SpawnFailed, StartDeferred, own_name
+from quaestor_actors.core.member.state import (
+    EndOrphans,
+    Fact,
+    PortHeld,
+    SpawnFailed,
+    SpawnProcess,
+    StartDeferred,
+    strip_successor_suffix,
+)
 from quaestor_actors.core.spec import AgentSpec
 
 
 class DeferredStarts:
-    """The starts of one agent. They may wait for a port, for the end of remains, or for another host."""
+    """The member starts of one agent. They may wait for a port, for the end of orphans, or for another host."""
 
-    def __init__(self, specs: Specifications, processes: MemberProcesses, remains: MemberRemains, ports: Ports) -> None:
-        """Take the other parts of the supervisor."""
+    def __init__(
+        self, specs: AgentSpecifications, processes: MemberProcesses, orphans: MemberOrphans, ports: PortOperations
+    ) -> None:
+        """Store the other parts of the supervisor."""
         self._specs = specs
         self._processes = processes
-        self._remains = remains
+        self._orphans = orphans
         self._ports = ports
-        self._waiting: dict[Spawn, StartDeferred | PortHeld] = {}
+        self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeld] = {}
         self.step = FloatingStep()
 
     @property
-    def _step_member(self) -> str:
+    def _step_member_id(self) -> str:
         return f"{self._specs.plan.spec.agent_type}/1"
 
-    def start(self, effect: Spawn, group: Group) -> Fact:
+    def start(self, effect: SpawnProcess, group: AgentState) -> Fact:
         """Start a member's process, unless it has to wait or is not needed."""
-        spec = self._specs.to_start(effect.member_id, group)
-        fact: Fact | None = self._await_remains(effect, spec)
+        spec = self._specs.select_start_spec(effect.member_id, group)
+        fact: Fact | None = self._defer_for_orphans(effect, spec)
         if fact is None and self._specs.plan.spec.step_digest:
-            fact = self._take_turn(effect, spec)
+            fact = self._begin_floating_step(effect, spec)
             spec = spec if self.step.token is None else replace(spec, numbers=(1,), tokens=(self.step.token,))
-        fact = fact or self._processes.spawn(effect, spec, group.everyone if spec.ports else ())
+        fact = fact or self._processes.spawn(effect, spec, group.all_processes if spec.ports else ())
         if isinstance(fact, StartDeferred | PortHeld):
-            self._waiting[effect] = fact
+            self._deferred_spawns[effect] = fact
         return fact
 
     @property
     def awaits_port(self) -> bool:
-        """Whether `resume` is due from time to time, because nothing reports a port that has become free."""
-        return any(isinstance(each, PortHeld) for each in self._waiting.values())
+        """Whether `retry_deferred` must be called periodically, because nothing reports that a port has become free."""
+        return any(isinstance(each, PortHeld) for each in self._deferred_spawns.values())
 
-    def end_remains(self, effect: EndRemains) -> None:
-        """End what a stopped member has left. With `neverRunTwice` that is worth a search of its own, at once."""
+    def end_orphans(self, effect: EndOrphans) -> None:
+        """End the orphans of a stopped member. With `neverRunTwice`, search for them at once."""
         spec = self._specs.plan.spec
         if spec.never_run_twice and effect.incarnation is None:
-            self._signal_remains(effect.member_id, signal.SIGKILL if effect.force else signal.Signals[spec.stop.signal])
+            self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else signal.Signals[spec.stop.signal])
         else:
-            self._remains.add(effect)
+            self._orphans.request_cleanup(effect)
 
-    def _signal_remains(self, member_id: str, number: signal.Signals) -> None:
-        for process in self._processes.find_remains(member_id):
-            if process.pid not in self._remains.ending:
-                self._remains.end_process(member_id, process, number)
+    def _signal_orphans(self, member_id: str, number: signal.Signals) -> None:
+        for process in self._processes.find_orphans(member_id):
+            if process.pid not in self._orphans.signalled_pids:
+                self._orphans.end_process(member_id, process, number)
 
-    def _await_remains(self, effect: Spawn, spec: AgentSpec) -> StartDeferred | None:
-        """End what the member's previous processes have left, if it must never run twice."""
-        if not spec.never_run_twice or effect.member_id != own_name(effect.member_id):
+    def _defer_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
+        """End the orphans of a member that must never run twice, and defer its start until they are gone."""
+        if not spec.never_run_twice or effect.member_id != strip_successor_suffix(effect.member_id):
             return None
-        if not self._remains.ending:
-            self._signal_remains(effect.member_id, signal.Signals[spec.stop.signal])
-        if not self._remains.ending:
+        if not self._orphans.signalled_pids:
+            self._signal_orphans(effect.member_id, signal.Signals[spec.stop.signal])
+        if not self._orphans.signalled_pids:
             return None
-        waits = f"waits for the end of pid {self._remains.ending[0]}, which its previous process has left"
-        return StartDeferred(incarnation=effect.incarnation, reason=waits, patience_s=PATIENCE_S)
+        waits = f"waits for the end of pid {self._orphans.signalled_pids[0]}, which its previous process has left"
+        return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=KILL_TIMEOUT_S)
 
-    def _take_turn(self, effect: Spawn, spec: AgentSpec) -> Fact | None:
+    def _begin_floating_step(self, effect: SpawnProcess, spec: AgentSpec) -> Fact | None:
         plan = self._specs.plan
-        self.step, fact = floating_step.begin(
+        self.step, fact = floating_step.decide_start(
             self.step,
-            plan.turn,
+            plan.step_permit,
             incarnation=effect.incarnation,
             # The last good specification may be one in which the step did not float.
-            digest=spec.step_digest or launch_spec(spec, 1).fingerprint,
-            previous="" if plan.former is None else plan.former.step_digest,
+            digest=spec.step_digest or build_launch_spec(spec, 1).fingerprint,
+            previous_digest="" if plan.previous is None else plan.previous.step_digest,
         )
         return fact
 
-    def follow(self, group: Group, events: Iterable[Event], now: float) -> None:
-        """Take in events on which the group is about to decide."""
+    def observe_events(self, group: AgentState, events: Iterable[Event], now: float) -> None:
+        """Update the floating step with the events on which the group is about to decide."""
         is_step = self._specs.plan.spec.step_digest or self.step.token is not None
-        if is_step and (member := group.members.get(self._step_member)) is not None:
-            self.step = floating_step.follow(self.step, member, events, now, self._specs.plan.rules)
+        if is_step and (member := group.members.get(self._step_member_id)) is not None:
+            self.step = floating_step.apply_events(self.step, member, events, now, self._specs.plan.rules)
 
-    def resume(self, group: Group, start: Callable[[Spawn], MemberFact]) -> list[MemberFact]:
-        """Try the waiting starts again by `start`, and return the new facts about them. Call this after decisions."""
-        waiting, self._waiting, facts = self._waiting, {}, []
+    def retry_deferred(
+        self, group: AgentState, start: Callable[[SpawnProcess], MemberFactReported]
+    ) -> list[MemberFactReported]:
+        """Retry the deferred starts with `start`, and return the new facts about them. Call this after decisions."""
+        waiting, self._deferred_spawns, facts = self._deferred_spawns, {}, []
         for effect, before in waiting.items():
-            if not self._is_due(effect, group):
+            if not self._is_still_wanted(effect, group):
                 failed = SpawnFailed(incarnation=effect.incarnation, reason=f"not started while it {before.reason}")
-                facts.append(MemberFact(member_id=effect.member_id, fact=failed))
-            elif isinstance(before, PortHeld) and self._is_taken(effect, group, before.port):
-                self._waiting[effect] = before
+                facts.append(MemberFactReported(member_id=effect.member_id, fact=failed))
+            elif isinstance(before, PortHeld) and self._is_port_taken(effect, group, before.port):
+                self._deferred_spawns[effect] = before
             elif (found := start(effect)).fact != before:
                 facts.append(found)
         if not facts:
-            self.step = floating_step.settle(self.step, self._specs.plan.turn, group.members.get(self._step_member))
+            self.step = floating_step.drop_unused_claim(
+                self.step, self._specs.plan.step_permit, group.members.get(self._step_member_id)
+            )
         return facts
 
-    def _is_taken(self, effect: Spawn, group: Group, port: int) -> bool:
-        return self._ports.is_taken(self._specs.to_start(effect.member_id, group).host_name, port)
+    def _is_port_taken(self, effect: SpawnProcess, group: AgentState, port: int) -> bool:
+        return self._ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
 
-    def _is_due(self, effect: Spawn, group: Group) -> bool:
+    def _is_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
         """Return whether a member still waits for this start, and no other specification has come meanwhile."""
-        member = group.find(effect.member_id)
+        member = group.find_process(effect.member_id)
         if member is None or not member.is_deferred or member.incarnation != effect.incarnation:
             return False
-        return member.fingerprint == fingerprints(self._specs.to_start(effect.member_id, group)).get(
-            own_name(effect.member_id)
+        return member.fingerprint == compute_fingerprints(self._specs.select_start_spec(effect.member_id, group)).get(
+            strip_successor_suffix(effect.member_id)
         )

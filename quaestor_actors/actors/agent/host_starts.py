@@ -1,44 +1,46 @@
-"""Lets the agents of one carrier take turns at starting members, as `core.agent.start_turns` decides."""
+"""Shares the start slots among the agents of one carrier, as `core.agent.start_slots` decides."""
 
 from __future__ import annotations
 
 import os
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
-from quaestor_actors.core.agent import start_turns
-from quaestor_actors.core.agent.rules import STARTS_PER_PROCESSOR
-from quaestor_actors.core.agent.start_turns import StartTurns
+from quaestor_actors.core.agent import start_slots
+from quaestor_actors.core.agent.rules import STARTS_PER_CPU
+from quaestor_actors.core.agent.start_slots import StartSlots
 
 WAKE_KEY = "turn"
 
 
-class HostStarts:
-    """One for all supervisors that a carrier runs: `CarriedActor.shared` returns it."""
+class HostStartLimiter:
+    """Limits the concurrent starts of all supervisors in a carrier. `CarriedActor.get_shared_part` returns it."""
 
     def __init__(self, carrier: Carrier) -> None:
-        """Begin without any starts."""
+        """Create the limiter with all start slots free."""
         self._carrier = carrier
-        self._turns = StartTurns(most=STARTS_PER_PROCESSOR * (os.cpu_count() or 1))
+        self._start_slots = StartSlots(capacity=STARTS_PER_CPU * (os.cpu_count() or 1))
 
     @property
-    def free(self) -> int:
-        """How many members may start now."""
-        return start_turns.free(self._turns, self._carrier.outside.clock())
+    def free_slots(self) -> int:
+        """The number of members that may start now."""
+        return start_slots.count_free_slots(self._start_slots, self._carrier.env.clock())
 
-    def note(self, actor: CarriedActor, starts: tuple[float, ...], *, waits: bool) -> None:
-        """Note the present state of an agent, and wake up the supervisors whose turn has come.
+    def update_agent(self, actor: CarriedActor, starts: tuple[float, ...], *, waits: bool) -> None:
+        """Record the current starts of an agent, and wake up the supervisors that get a start slot.
 
         Args:
             actor: the agent's supervisor, which wakes up with `WAKE_KEY`.
-            starts: when its members began that do not serve yet.
-            waits: whether other members of it wait for their turn.
+            starts: the start times of its members that do not serve yet.
+            waits: whether other members of the agent wait for a start slot.
         """
-        before = self._turns
-        self._turns = start_turns.noted(before, actor.identity.name, starts, waits=waits)
-        if self._turns is before:
+        before = self._start_slots
+        self._start_slots = start_slots.record_agent_starts(
+            before, actor.identity.name, starts, has_waiting_members=waits
+        )
+        if self._start_slots is before:
             return
-        names, at = start_turns.called(self._turns, self._carrier.outside.clock())
-        carried = self._carrier.carried
+        names, at = start_slots.select_next_agents(self._start_slots, self._carrier.env.clock())
+        carried = self._carrier.carried_actors
         for name in names:
             if name in carried:
                 carried[name].wake_at(WAKE_KEY, at)

@@ -1,7 +1,7 @@
-"""Watches what the supervisors of all agents in a process would otherwise look at again and again, each for itself.
+"""Watches, once for the supervisors of all agents in a process, what each would otherwise poll for itself.
 
-So an agent at rest costs no processor time, however many there are. The kernel reports the next write to a quiet log.
-What is the same for all agents is looked at once, and a supervisor acts only when it has changed.
+So an idle agent costs no CPU time, however many there are. The kernel reports the next write to a quiet log. State that
+all agents share is polled once, and a supervisor acts only when it has changed.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
-from quaestor_actors.adapters.members.member_groups import MemberGroups
-from quaestor_actors.adapters.members.memory_kills import MemoryKills
-from quaestor_actors.adapters.output.file_watch import FileWatch
+from quaestor_actors.adapters.members.member_groups import MemberCgroups
+from quaestor_actors.adapters.members.memory_kills import OomKillDetector
+from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.util import paths
 
-LOOK_EVERY_S = 5.0
-LOOKS_BETWEEN_SIZES = 12
-"""The sizes of quiet logs are compared once a minute: some file systems do not report every write."""
+POLL_INTERVAL_S = 5.0
+POLLS_PER_SIZE_CHECK = 12
+"""The number of polls between two size checks of quiet logs (a minute): some file systems miss writes."""
 
 FileState = tuple[int, int]
 """The inode and size of a file."""
@@ -35,95 +35,100 @@ class _QuietFile:
 
 
 @dataclass(slots=True)
-class _Folder:
-    """A folder that supervisors depend on."""
+class _WatchedDirectory:
+    """A directory that supervisors depend on."""
 
     state: tuple[int, ...]
-    """Empty if there is no such folder."""
+    """The device, inode and optionally modification time of the directory; empty if it does not exist."""
     followers: dict[CarriedActor, Callable[[], None]] = field(default_factory=dict)
 
 
-class HostWatch:
-    """One for all supervisors that a carrier runs: `CarriedActor.shared` returns it."""
+class SharedHostMonitor:
+    """Watches files and directories for all supervisors in a carrier. `CarriedActor.get_shared_part` returns it."""
 
     def __init__(self, carrier: Carrier) -> None:
         """Begin with nothing to watch."""
-        self.memory_kills = MemoryKills()
-        """All members share the kernel's counter."""
+        self.memory_kills = OomKillDetector()
+        """The kernel's counter of kills for memory, which all members share."""
         self._carrier = carrier
-        self._files = carrier.outside.make(FileWatch)
-        self._quiet: dict[int, _QuietFile] = {}
-        """By the number of the file's watch."""
-        self._folders: dict[tuple[Path, bool], _Folder] = {}
-        self._groups: dict[Path, MemberGroups] = {}
-        self._looks = 0
-        if self._files.fd is not None:
-            carrier.watch(self._files.fd, self._report_changed_files)
-        self._look_later()
+        self._file_watch = carrier.env.make(OneShotFileWatch)
+        self._quiet_files: dict[int, _QuietFile] = {}
+        """The files whose next change a supervisor waits for, by the number of the file's watch."""
+        self._directories: dict[tuple[Path, bool], _WatchedDirectory] = {}
+        self._control_groups: dict[Path, MemberCgroups] = {}
+        self._poll_count = 0
+        if self._file_watch.fd is not None:
+            carrier.watch(self._file_watch.fd, self._report_changed_files)
+        self._schedule_poll()
 
-    def member_groups(self, agents_directory: Path) -> MemberGroups:
-        """Return the control groups of a cluster's members. From now on, each look removes the empty ones."""
-        return self._groups.setdefault(agents_directory, MemberGroups(agents_directory))
+    def get_control_groups(self, agents_directory: Path) -> MemberCgroups:
+        """Return the control groups of a cluster's members. From now on, each poll removes the empty ones."""
+        return self._control_groups.setdefault(agents_directory, MemberCgroups(agents_directory))
 
-    def await_change(self, actor: CarriedActor, path: Path, state: FileState, on_change: Callable[[], None]) -> bool:
-        """Have a supervisor notice the next change of a file; return whether that is possible.
+    def notify_on_change(
+        self, actor: CarriedActor, path: Path, state: FileState, on_change: Callable[[], None]
+    ) -> bool:
+        """Notify a supervisor of the next change of a file; return whether that is possible.
 
         Args:
             actor: the supervisor.
-            path: of the file.
-            state: what the supervisor has seen. If the file has changed since then, it must look again.
+            path: the file.
+            state: the state that the supervisor has seen. If the file has changed since then, it must check the file
+                again.
             on_change: called once.
         """
-        if (number := self._files.add(path)) is None or _state_of_file(path) != state:
+        if (number := self._file_watch.watch_file(path)) is None or _read_file_state(path) != state:
             return False
-        self._quiet[number] = _QuietFile(path, state, actor, on_change)
+        self._quiet_files[number] = _QuietFile(path, state, actor, on_change)
         return True
 
-    def follow_folder(
+    def follow_directory(
         self, actor: CarriedActor, path: Path, on_change: Callable[[], None], *, with_names: bool = False
     ) -> None:
-        """Have a supervisor notice that a folder is missing or is another one.
+        """Notify a supervisor when a directory is missing or has been replaced.
 
-        With `with_names` it also notices when files were added, removed or renamed there.
+        With `with_names` it is also notified when files were added, removed or renamed there.
         """
         key = path, with_names
-        if key not in self._folders:
-            self._folders[key] = _Folder(_state_of_folder(*key))
-        self._folders[key].followers[actor] = on_change
+        if key not in self._directories:
+            self._directories[key] = _WatchedDirectory(_read_directory_state(*key))
+        self._directories[key].followers[actor] = on_change
 
     def _report_changed_files(self) -> None:
-        changed, is_incomplete = self._files.changed()
-        for number in list(self._quiet) if is_incomplete else changed:
+        changed, is_incomplete = self._file_watch.read_triggered_watches()
+        for number in list(self._quiet_files) if is_incomplete else changed:
             self._report_file(number)
 
     def _report_file(self, number: int) -> None:
-        if (file := self._quiet.pop(number, None)) is not None:
-            self._carrier.handle_ready(file.actor, file.on_change)
+        if (file := self._quiet_files.pop(number, None)) is not None:
+            self._carrier.handle_readable(file.actor, file.on_change)
 
-    def _look(self) -> None:
-        self.memory_kills.look()
-        for groups in self._groups.values():
-            groups.remove_empty()
-        for key, folder in self._folders.items():
-            before, folder.state = folder.state, _state_of_folder(*key)
-            if not folder.state or folder.state != before:
-                self._report_folder(folder)
-        self._looks += 1
-        if self._looks % LOOKS_BETWEEN_SIZES == 0:
-            for number in [number for number, file in self._quiet.items() if _state_of_file(file.path) != file.state]:
+    def _poll_host(self) -> None:
+        self.memory_kills.refresh_kill_count()
+        for groups in self._control_groups.values():
+            groups.remove_empty_groups()
+        for key, directory in self._directories.items():
+            before, directory.state = directory.state, _read_directory_state(*key)
+            if not directory.state or directory.state != before:
+                self._report_directory(directory)
+        self._poll_count += 1
+        if self._poll_count % POLLS_PER_SIZE_CHECK == 0:
+            for number in [
+                number for number, file in self._quiet_files.items() if _read_file_state(file.path) != file.state
+            ]:
                 self._report_file(number)
-        self._look_later()
+        self._schedule_poll()
 
-    def _report_folder(self, folder: _Folder) -> None:
-        folder.followers = {actor: act for actor, act in folder.followers.items() if self._carrier.carries(actor)}
-        for actor, on_change in list(folder.followers.items()):
-            self._carrier.handle_ready(actor, on_change)
+    def _report_directory(self, directory: _WatchedDirectory) -> None:
+        directory.followers = {actor: act for actor, act in directory.followers.items() if self._carrier.carries(actor)}
+        for actor, on_change in list(directory.followers.items()):
+            self._carrier.handle_readable(actor, on_change)
 
-    def _look_later(self) -> None:
-        self._carrier.wake_at(self._look, self._carrier.outside.clock() + LOOK_EVERY_S)
+    def _schedule_poll(self) -> None:
+        self._carrier.wake_at(self._poll_host, self._carrier.env.clock() + POLL_INTERVAL_S)
 
 
-def _state_of_folder(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: FBT001 - part of a key
+def _read_directory_state(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: FBT001 - part of a key
     try:
         found = paths.stat(path)
     except OSError:
@@ -131,7 +136,7 @@ def _state_of_folder(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: 
     return found.st_dev, found.st_ino, found.st_mtime_ns if with_names else 0
 
 
-def _state_of_file(path: Path) -> FileState | None:
+def _read_file_state(path: Path) -> FileState | None:
     try:
         found = paths.stat(path)
     except OSError:

@@ -1,4 +1,4 @@
-"""The part of an agent's supervisor that runs a job: the shell around `core.job.runs`, and the keeper of its record."""
+"""The part of an agent's supervisor that runs a job: it applies `core.job.runs`, and stores the job's record."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.view import JobView, MemberView
-from quaestor_actors.adapters.machine.time_zone import time_zone
+from quaestor_actors.adapters.machine.time_zone import load_time_zone
 from quaestor_actors.adapters.records.job_file import JobFile
 from quaestor_actors.core.agent import group as groups
-from quaestor_actors.core.agent.state import Event, Group
+from quaestor_actors.core.agent.state import AgentState, Event
 from quaestor_actors.core.hosts.grants import JobRecord
-from quaestor_actors.core.job import runs, words
-from quaestor_actors.core.job.record import Record, Run, record_in, restore_record, text_of
-from quaestor_actors.core.job.runs import Job, JobRules, Now
+from quaestor_actors.core.job import formatting, runs
+from quaestor_actors.core.job.record import JobHistory, JobRun, format_job_record, parse_job_record, restore_record
+from quaestor_actors.core.job.runs import JobDecisionInputs, JobRules, JobState
 from quaestor_actors.core.member.state import Effect, MemberState
 from quaestor_actors.core.spec import JobSpec
 from quaestor_actors.util.bounded import UnresponsiveError
 
 RETRY_S = 2.0
-"""The pause before the record is read or written again."""
+"""The delay before the record is read or written again."""
 
 
 class JobRuns:
@@ -31,112 +31,112 @@ class JobRuns:
     _rules: JobRules
 
     def __init__(self, owner: TreeActor, *, file: JobFile, ring: EventRing) -> None:
-        """Know nothing yet; call `take` next."""
+        """Create the object without a job; call `apply_plan` next."""
         self._owner = owner
         self._ring = ring
         self._file = file
-        self._job: Job | None = None
-        """None: its record is not known, so it must not run."""
+        self._job: JobState | None = None
+        """The state of the job, or None while its record is unknown, so that it must not run."""
         self._token: int | None = None
         """The fencing token with which a floating job may run here."""
         self._job_token: int | None = None
-        """The one under which `_job` was read from the store."""
-        self.look_at: float | None = None
-        """When `decide` is due although nothing has happened, in monotonic seconds; None: never."""
+        """The fencing token under which `_job` was read from the store."""
+        self.next_check_at: float | None = None
+        """The monotonic time at which `decide` is due even without an event; None: never."""
         self._is_saved = True
-        self._unanswered = ""
-        """Why the record cannot be read yet."""
-        self._news: list[Run] = []
-        self._early: list[Event] = []
+        self._read_error = ""
+        """The reason why the record cannot be read yet; else empty."""
+        self._unreported_runs: list[JobRun] = []
+        self._early_requests: list[Event] = []
         """The requests of operators that came before the record."""
 
-    def take(self, plan: AgentPlan, spec: JobSpec) -> None:
-        """Follow a plan from now on."""
+    def apply_plan(self, plan: AgentPlan, spec: JobSpec) -> None:
+        """Take the job's rules and token from a plan, and load the record if necessary."""
         agent, is_floating = plan.spec, plan.spec.floating is not None
         self._rules = JobRules(
             member_id=f"{agent.agent_type}/1",
             spec=spec,
-            zone=time_zone(spec.time_zone),
-            members=plan.rules,
+            zone=load_time_zone(spec.time_zone),
+            member_rules=plan.rules,
             host=plan.host,
             is_floating=is_floating,
         )
         self._token = agent.token(1)
         if not is_floating and (self._job is None or self._job_token is not None):
-            self._load()
+            self._load_record()
 
-    def _load(self) -> None:
-        self._job, self._job_token, self._unanswered = Job(), None, ""
+    def _load_record(self) -> None:
+        self._job, self._job_token, self._read_error = JobState(), None, ""
         try:
-            self._job, self._is_saved = Job(record=self._file.load()), not self._file.is_behind
+            self._job, self._is_saved = JobState(record=self._file.load()), not self._file.is_behind
         except UnresponsiveError as error:
             # The job may be paused, or have run already.
-            self._job, self._unanswered = None, str(error)
+            self._job, self._read_error = None, str(error)
         except (OSError, ValueError) as error:
             self._owner.log.error("%s cannot be read, so the job begins anew: %s", self._file.path, error)  # noqa: TRY400 - no bug
 
-    def take_stored(self, stored: JobRecord) -> None:
-        """Take in what the store has. Under a new token that is the record, whatever this host has known before."""
+    def apply_stored_record(self, stored: JobRecord) -> None:
+        """Apply the record from the store. Under a new token it replaces whatever this host has known."""
         if stored.token != self._token:
             return
         try:
-            record = record_in(stored.text) if stored.text else None
+            record = parse_job_record(stored.text) if stored.text else None
         except ValueError as error:
             self._owner.log.error("the record of %s in the store cannot be used: %s", self._rules.member_id, error)  # noqa: TRY400 - no bug
             record = None
         if self._job is None or self._job_token != stored.token:
-            self._job, self._job_token = Job(record=record or Record()), stored.token
-        self._job = replace(self._job, stored=None if record is None else record.running)
+            self._job, self._job_token = JobState(record=record or JobHistory()), stored.token
+        self._job = replace(self._job, stored_run=None if record is None else record.current_run)
 
-    def restore(self, text: str) -> None:
+    def restore_from_backup(self, text: str) -> None:
         """Take the record from a backup. The command that has brought it then pauses or resumes the job."""
         if self._job is None or self._rules.is_floating:
             self._owner.log.error("%s cannot take the record of a backup now", self._rules.member_id)
             return
-        record = replace(restore_record(record_in(text), self._job.record), paused=self._job.record.paused)
+        record = replace(restore_record(parse_job_record(text), self._job.record), paused=self._job.record.paused)
         self._job = replace(self._job, record=record)
-        self._save(record)
+        self._save_record(record)
 
     @property
-    def _current(self) -> Job | None:
-        """The job, unless it floats and its record is not known under the present token."""
+    def _current_job(self) -> JobState | None:
+        """The job, or None if it floats and its record is not known under the current token."""
         is_outdated = self._rules.is_floating and (
             self._job_token is None or self._token not in {None, self._job_token}
         )
         return None if is_outdated else self._job
 
     @property
-    def wish(self) -> JobRecord | None:
+    def desired_record(self) -> JobRecord | None:
         """The record that the store should have; None: the job does not float, or has not run here."""
         if self._job is None or self._job_token is None:
             return None
-        return JobRecord(token=self._job_token, text=text_of(self._job.record))
+        return JobRecord(token=self._job_token, text=format_job_record(self._job.record))
 
     def decide(
-        self, group: Group, events: Iterable[Event], now: float, draw: float
-    ) -> tuple[Group, tuple[Effect, ...]]:
+        self, group: AgentState, events: Iterable[Event], now: float, draw: float
+    ) -> tuple[AgentState, tuple[Effect, ...]]:
         """Decide on events as `core.agent.group` does, and save the record."""
         if self._job is None and not self._rules.is_floating:
-            self._load()
-        job = self._current
+            self._load_record()
+        job = self._current_job
         if job is None:
-            events, self.look_at = list(events), None if self._rules.is_floating else now + RETRY_S
-            self._early += filter(runs.is_of_operator, events)
-            others = (event for event in events if not runs.is_of_operator(event))
-            return groups.decide(group, others, now, self._rules.members, draw)
-        events, self._early = [*self._early, *events], []
-        moment = Now(monotonic=now, wall=self._owner.outside.wall_clock(), draw=draw)
-        step = runs.decide(job, group, events, moment, self._rules)
-        self._job, self.look_at = step.job, step.look_at
-        self._news += step.news
+            events, self.next_check_at = list(events), None if self._rules.is_floating else now + RETRY_S
+            self._early_requests += filter(runs.is_operator_command, events)
+            others = (event for event in events if not runs.is_operator_command(event))
+            return groups.decide_group(group, others, now, self._rules.member_rules, draw)
+        events, self._early_requests = [*self._early_requests, *events], []
+        moment = JobDecisionInputs(monotonic=now, wall=self._owner.env.wall_clock(), random_draw=draw)
+        step = runs.decide_job(job, group, events, moment, self._rules)
+        self._job, self.next_check_at = step.job, step.next_check_at
+        self._unreported_runs += step.updated_runs
         if not self._rules.is_floating and (step.job.record != job.record or not self._is_saved):
-            self._save(step.job.record)
+            self._save_record(step.job.record)
         if not self._is_saved:
-            self.look_at = min(self.look_at or now + RETRY_S, now + RETRY_S)
+            self.next_check_at = min(self.next_check_at or now + RETRY_S, now + RETRY_S)
         return step.group, step.effects
 
-    def _save(self, record: Record) -> None:
-        """Write the record. On a full disk the job runs all the same: it may be the one that makes room."""
+    def _save_record(self, record: JobHistory) -> None:
+        """Write the record. On a full disk the job runs all the same: it may be the one that frees space."""
         try:
             self._file.save(record)
         except OSError as error:
@@ -146,35 +146,37 @@ class JobRuns:
         else:
             self._is_saved = True
 
-    def write_events(self, group: Group) -> None:
+    def write_events(self, group: AgentState) -> None:
         """Write an event for each run that has begun or ended. Call this after the start, which gives the pid."""
-        member_id, news, self._news = self._rules.member_id, self._news, []
+        member_id, unreported_runs, self._unreported_runs = self._rules.member_id, self._unreported_runs, []
         pid = member.pid if (member := group.members.get(member_id)) is not None else None
-        self._ring.write([words.event_of(run, member_id, at=self._ring.now, pid=pid) for run in news])
+        self._ring.write(
+            [formatting.build_run_event(run, member_id, at=self._ring.now, pid=pid) for run in unreported_runs]
+        )
 
     @property
     def view(self) -> JobView:
-        """The job for people and programs."""
-        job = self._current or Job()
+        """The view of the job for status output and the API."""
+        job = self._current_job or JobState()
         record = job.record
         return JobView(
             schedule=self._rules.spec.schedule,
             time_zone=str(self._rules.zone),
-            next_at=job.next_at,
+            next_at=job.next_run_at,
             paused=bool(record.paused),
             is_due=record.due is not None,
             runs=record.runs,
             verdict=record.verdict,
             succeeded_at=record.succeeded_at,
             totals=tuple(sorted(record.totals.items())),
-            awaits_record=bool(self._unanswered),
+            awaits_record=bool(self._read_error),
         )
 
-    def explained(self, member: MemberView) -> MemberView:
-        """Return the view of the job's member. Between two runs it has done its work, and its reason names the next."""
+    def with_job_status(self, member: MemberView) -> MemberView:
+        """Return the member's view with the job's status. Between runs it is completed, and names the next run."""
         if member.member != self._rules.member_id:
             return member
-        job, view = self._current, self.view
+        job, view = self._current_job, self.view
         failure = view.verdict if view.verdict is not None and view.verdict.has_failed else None
         member = replace(
             member,
@@ -182,12 +184,12 @@ class JobRuns:
             port=None,
             restarts=0,
             failed_at=None if failure is None else failure.at + (failure.duration_s or 0.0),
-            last_failure="" if failure is None else words.summary(failure),
+            last_failure="" if failure is None else formatting.summarize_run(failure),
         )
         if member.state != MemberState.STOPPED:
             return member
         if job is None:
-            where = " in etcd" if self._rules.is_floating else f": {self._unanswered}"
+            where = " in etcd" if self._rules.is_floating else f": {self._read_error}"
             return replace(member, completed=True, reason=f"waits for its record{where}")
-        next_run = "" if job.next_at is None else runs.time_of_day(job.next_at, self._rules.zone)
-        return replace(member, completed=not view.paused, reason=words.reason_at_rest(job.record, next_run))
+        next_run = "" if job.next_run_at is None else runs.format_schedule_time(job.next_run_at, self._rules.zone)
+        return replace(member, completed=not view.paused, reason=formatting.describe_idle_job(job.record, next_run))

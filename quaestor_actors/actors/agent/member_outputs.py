@@ -1,4 +1,4 @@
-"""Looks after the log files of one agent's members: follows and rotates them, and quotes them when a member ends."""
+"""Manages the log files of one agent's members: follows and rotates them, and quotes them when a member ends."""
 
 from __future__ import annotations
 
@@ -9,274 +9,278 @@ from functools import partial
 from math import floor
 from pathlib import Path
 
-from quaestor_actors.actors.agent.host_watch import HostWatch
+from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRing
-from quaestor_actors.adapters.machine import disk_faults
-from quaestor_actors.adapters.members.processes import Ending
+from quaestor_actors.adapters.machine import disk_errors
+from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.adapters.output import rotation
-from quaestor_actors.adapters.output.member_output import last_error, last_words, log_path
-from quaestor_actors.adapters.output.output_file import Mishap, OutputFile
+from quaestor_actors.adapters.output.member_output import build_log_path, read_last_error, read_log_excerpt
+from quaestor_actors.adapters.output.output_file import LogFileProblem, OutputFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.member.state import beside, own_name
+from quaestor_actors.core.member.state import strip_successor_suffix, to_successor_id
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import OutputSpec
 from quaestor_actors.util import paths
 
 WAKE_KEY = "outputs"
-LOOK_EVERY_S = 1.0
-"""A file may exceed its limit by the output of this time."""
-QUIET_LOOKS = 4
-"""Where the kernel does not report the next write, a quiet file is looked at every fourth time."""
+POLL_INTERVAL_S = 1.0
+"""The seconds between two polls of the log files. A file may exceed its limit by the output of this time."""
+POLLS_PER_QUIET_CHECK = 4
+"""The number of polls per check of a quiet file, where the kernel does not report the next write."""
 RETRY_S = 30.0
-"""The pause after a failed rotation: each try may fill the disk for a moment."""
+"""The delay after a failed rotation: each attempt may fill the disk for a moment."""
 
-ENDS_WITHIN_S = 60.0
-"""A program that ends because of an error does so within this time after it has written it."""
+MAX_ERROR_AGE_S = 60.0
+"""The time within which a program that has written a fatal error is assumed to end."""
 
-_FROM_OUTSIDE = (
+_EXTERNAL_END_REASONS = (
     *(f"killed by {name}" for name in ("SIGKILL", "SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT")),
     *(f"exited with code {128 + number}" for number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT)),
     "killed for memory",
 )
-"""The reasons of ends that a member did not cause itself; a shell reports the signal of its program as an exit code."""
+"""The reasons of ends that a member did not cause itself. A shell reports its program's signal as an exit code."""
 
 
 class LastOutput:
-    """What a process of a member has written until its end. The next process may write to the same file already."""
+    """The output of a member's process up to its end. The next process may already write to the same file."""
 
     def __init__(
-        self, directory: Path, path: Path, since: int, file: OutputFile, *, is_taken_over: bool, is_shared: bool
+        self, directory: Path, path: Path, since: int, file: OutputFile, *, is_adopted: bool, is_shared: bool
     ) -> None:
-        """Note how much the process has written.
+        """Record how much the process has written.
 
         Args:
             directory: the cluster's log directory.
             path: the member's log.
-            since: its size when this supervisor started the process, or took it over.
-            file: looks after the log; this object closes it.
-            is_taken_over: whether the process ran before this supervisor.
+            since: its size when this supervisor started the process, or adopted it.
+            file: the manager of the log; this object closes it.
+            is_adopted: whether the process ran before this supervisor.
             is_shared: whether another process of the member writes to the same log.
         """
         self._is_shared = is_shared
         self._directory = directory
         self._file = file
-        self._is_held = (held := file.held) is not None
-        self._path, self._since = (path, since) if held is None else (held, 0)
+        self._is_held = (held := file.buffered_output_path) is not None
+        self._path, self._start_offset = (path, since) if held is None else (held, 0)
         try:
             status = paths.stat(self._path)
-            self._until, self._written_at = status.st_size, status.st_mtime
+            self._end_offset, self._written_at = status.st_size, status.st_mtime
         except OSError:
-            self._until, self._written_at = 0, 0.0
-        self._is_taken_over = is_taken_over
+            self._end_offset, self._written_at = 0, 0.0
+        self._is_adopted = is_adopted
 
     def close(self) -> None:
         """Close the file."""
         self._file.close()
 
-    def line(self, mask: Callable[[str], str]) -> str:
+    def read_last_line(self, mask: Callable[[str], str]) -> str:
         """Return the last line that the member wrote before its end; `mask` removes its secrets."""
-        if self._is_silent and not self._is_taken_over:
+        if self._is_silent and not self._is_adopted:
             return ""
-        # If it wrote nothing since it was taken over, the last line before is also from this process.
-        since = 0 if self._is_silent else self._since
-        return last_words(self._path, since=since, until=self._until, count=1, mask=mask)
+        # If it wrote nothing since it was adopted, the last line before is also from this process.
+        since = 0 if self._is_silent else self._start_offset
+        return read_log_excerpt(self._path, since=since, until=self._end_offset, count=1, mask=mask)
 
-    def error(self, ending: Ending, mask: Callable[[str], str], *, now: float) -> str:
+    def find_error_line(self, ending: ProcessExit, mask: Callable[[str], str], *, now: float) -> str:
         """Return the line that names the error with which the member has ended by itself."""
-        is_old = self._written_at < now - ENDS_WITHIN_S
-        if ending.reason.startswith(_FROM_OUTSIDE) or self._is_silent or is_old:
+        is_old = self._written_at < now - MAX_ERROR_AGE_S
+        if ending.reason.startswith(_EXTERNAL_END_REASONS) or self._is_silent or is_old:
             return ""
-        return last_error(self._path, since=self._since, until=self._until, is_shared=self._is_shared, mask=mask)
+        return read_last_error(
+            self._path, since=self._start_offset, until=self._end_offset, is_shared=self._is_shared, mask=mask
+        )
 
-    def explained(self, ending: Ending) -> str:
-        """Return why the member has ended, with the fault of its disk if it ended by itself and could not write."""
-        if ending.reason.startswith(_FROM_OUTSIDE):
+    def explain_ending(self, ending: ProcessExit) -> str:
+        """Return why the member has ended, with its disk's error if it ended by itself and could not write."""
+        if ending.reason.startswith(_EXTERNAL_END_REASONS):
             return ending.reason
-        fault = disk_faults.fault_of(self._directory)
-        return f"{fault}; {ending.reason}" if fault else ending.reason
+        disk_error = disk_errors.find_write_error(self._directory)
+        return f"{disk_error}; {ending.reason}" if disk_error else ending.reason
 
     @property
     def _is_silent(self) -> bool:
-        return not self._is_held and self._until == self._since
+        return not self._is_held and self._end_offset == self._start_offset
 
 
 class MemberOutputs:
     """The log files of one agent's members, by member id."""
 
     def __init__(self, owner: CarriedActor, directory: Path, *, ring: EventRing) -> None:
-        """Begin without any members.
+        """Create the object without any members.
 
         Args:
-            owner: the agent's supervisor, whose log and clock count. It gets `WAKE_KEY` when `look` is due.
+            owner: the agent's supervisor, whose log and clock are used. It gets `WAKE_KEY` when `poll_logs` is due.
             directory: the cluster's log directory.
             ring: the agent's events, which also record what happens to the files.
         """
         self._owner = owner
         self._directory = directory
         self._ring = ring
-        self._host = owner.shared(HostWatch)
-        self._host.follow_folder(owner, directory, self._look_at_all)
+        self._host_monitor = owner.get_shared_part(SharedHostMonitor)
+        self._host_monitor.follow_directory(owner, directory, self._resume_polling_all)
         self._files: dict[str, OutputFile] = {}
-        self._at_work: dict[str, OutputFile] = {}
-        """The files to look at. The kernel reports the next change of the others."""
+        self._polled_files: dict[str, OutputFile] = {}
+        """The files that are polled, by member id. The kernel reports the next change of the others."""
         self._limits: OutputSpec | None = None
-        self._starts: dict[str, int] = {}
-        """The size of each file when this supervisor started the member, or took it over."""
-        self._taken_over: set[str] = set()
+        self._start_offsets: dict[str, int] = {}
+        """The size of each file when this supervisor started or adopted the member."""
+        self._adopted_members: set[str] = set()
         self._retry_at: dict[str, float] = {}
-        self._looks = 0
+        self._poll_count = 0
 
-    def begin(self, member_id: str) -> Path:
+    def prepare_log(self, member_id: str) -> Path:
         """Return the log file for a member that is about to start."""
-        path = self._path_of(member_id)
-        self._starts[member_id] = rotation.size(path)
-        self._taken_over.discard(member_id)
+        path = self._get_log_path(member_id)
+        self._start_offsets[member_id] = rotation.read_file_size(path)
+        self._adopted_members.discard(member_id)
         return path
 
-    def _path_of(self, member_id: str) -> Path:
-        return log_path(self._directory, own_name(member_id))
+    def _get_log_path(self, member_id: str) -> Path:
+        return build_log_path(self._directory, strip_successor_suffix(member_id))
 
-    def status(self, member_id: str) -> os.stat_result | None:
+    def stat_log(self, member_id: str) -> os.stat_result | None:
         """Return the status of a member's log file; None if there is none."""
         try:
-            return paths.stat(self._path_of(member_id))
+            return paths.stat(self._get_log_path(member_id))
         except OSError:
             return None
 
-    def follow(self, member_id: str, process: ProcessId, found: os.stat_result | None = None) -> None:
-        """Look after the output of a process from now on.
+    def follow_output(self, member_id: str, process: ProcessId, found: os.stat_result | None = None) -> None:
+        """Manage the output of a process from now on.
 
         Args:
             member_id: the member.
             process: its process.
-            found: the status of the file when the process was started; None: the present one.
+            found: the status of the file when the process was started; None: the current status.
         """
-        self.let_go(member_id)
-        path = self._path_of(member_id)
+        self.release_output(member_id)
+        path = self._get_log_path(member_id)
         file = self._files[member_id] = OutputFile(path, process, found)
-        if member_id == own_name(member_id):
-            self._look_soon(member_id, file)
-        if member_id not in self._starts:
-            self._starts[member_id] = rotation.size(path)
-            self._taken_over.add(member_id)
+        if member_id == strip_successor_suffix(member_id):
+            self._resume_polling(member_id, file)
+        if member_id not in self._start_offsets:
+            self._start_offsets[member_id] = rotation.read_file_size(path)
+            self._adopted_members.add(member_id)
 
-    def switch(self, name: str, new: ProcessId | None, former: ProcessId | None) -> None:
-        """Let the process beside a member take the member's name. Both write to the same file.
+    def switch_to_successor(self, name: str, new: ProcessId | None, previous: ProcessId | None) -> None:
+        """Give a member's successor the member's name. Both processes write to the same file.
 
         Args:
             name: the member.
             new: its process from now on; None: it has ended.
-            former: its process until now, likewise.
+            previous: its process until now; None: it has ended.
         """
-        own, second = self._starts.pop(name, 0), self._starts.pop(beside(name), 0)
-        self._starts.update({name: second, beside(name): own})
-        for member_id, process in ((name, new), (beside(name), former)):
+        own, second = self._start_offsets.pop(name, 0), self._start_offsets.pop(to_successor_id(name), 0)
+        self._start_offsets.update({name: second, to_successor_id(name): own})
+        for member_id, process in ((name, new), (to_successor_id(name), previous)):
             if process is None:
-                self.let_go(member_id)
+                self.release_output(member_id)
             elif member_id in self._files:
-                self._files[member_id].follow(process)
+                self._files[member_id].switch_process(process)
             else:
-                self.follow(member_id, process)
+                self.follow_output(member_id, process)
 
-    def let_go(self, member_id: str) -> None:
-        """Stop looking after a member's output."""
+    def release_output(self, member_id: str) -> None:
+        """Stop managing a member's output."""
         if (file := self._files.pop(member_id, None)) is not None:
             file.close()
-            self._at_work.pop(member_id, None)
+            self._polled_files.pop(member_id, None)
 
-    def take_last(self, member_id: str) -> LastOutput:
-        """Stop looking after the output of a member that has ended, and return it; the caller closes it."""
+    def take_last_output(self, member_id: str) -> LastOutput:
+        """Stop managing the output of a member that has ended, and return it; the caller closes it."""
         file = self._files.pop(member_id)
-        self._at_work.pop(member_id, None)
-        name = own_name(member_id)
+        self._polled_files.pop(member_id, None)
+        name = strip_successor_suffix(member_id)
         if name == member_id:
-            self._look_at(member_id, file)
+            self._check_file(member_id, file)
         return LastOutput(
             self._directory,
-            self._path_of(member_id),
-            self._starts[member_id],
+            self._get_log_path(member_id),
+            self._start_offsets[member_id],
             file,
-            is_taken_over=member_id in self._taken_over,
-            is_shared=name in self._files or beside(name) in self._files,
+            is_adopted=member_id in self._adopted_members,
+            is_shared=name in self._files or to_successor_id(name) in self._files,
         )
 
-    def look(self, limits: OutputSpec) -> None:
+    def poll_logs(self, limits: OutputSpec) -> None:
         """Repair files that were renamed or removed, and rotate files that are too large."""
-        now = self._owner.outside.clock()
-        self._looks += 1
+        now = self._owner.env.clock()
+        self._poll_count += 1
         if limits != self._limits:
-            self._limits, self._at_work = limits, dict(self._files)
-        for number, (member_id, file) in enumerate(list(self._at_work.items()), self._looks):
-            if file.is_quiet and number % QUIET_LOOKS:
+            self._limits, self._polled_files = limits, dict(self._files)
+        for number, (member_id, file) in enumerate(list(self._polled_files.items()), self._poll_count):
+            if file.is_quiet and number % POLLS_PER_QUIET_CHECK:
                 continue
-            is_well = self._look_at(member_id, file)
-            if is_well and self._retry_at.get(member_id, now) <= now:
+            is_ok = self._check_file(member_id, file)
+            if is_ok and self._retry_at.get(member_id, now) <= now:
                 self._rotate(member_id, file, limits)
-            if member_id not in self._retry_at and self._waits_for_change(member_id, file):
-                del self._at_work[member_id]
-        if self._at_work:
-            self._wake_owner()
+            if member_id not in self._retry_at and self._try_watch_quiet_file(member_id, file):
+                del self._polled_files[member_id]
+        if self._polled_files:
+            self._schedule_poll()
 
-    def _waits_for_change(self, member_id: str, file: OutputFile) -> bool:
-        """Have the kernel report the next change of a file at rest; return False if it must be looked at."""
-        if (state := file.at_rest) is None:
+    def _try_watch_quiet_file(self, member_id: str, file: OutputFile) -> bool:
+        """Ask the kernel to report the next change of an idle file; return False if it must still be polled."""
+        if (state := file.idle_state) is None:
             return False
-        path = log_path(self._directory, member_id)
-        return self._host.await_change(self._owner, path, state, partial(self._look_soon, member_id, file))
+        path = build_log_path(self._directory, member_id)
+        return self._host_monitor.notify_on_change(
+            self._owner, path, state, partial(self._resume_polling, member_id, file)
+        )
 
-    def _look_soon(self, member_id: str, file: OutputFile) -> None:
-        """Look at a file again from the next second on, if it is still that of the member."""
+    def _resume_polling(self, member_id: str, file: OutputFile) -> None:
+        """Poll a file again from the next second on, if it is still the member's file."""
         if self._files.get(member_id) is file:
-            self._at_work[member_id] = file
-            self._wake_owner()
+            self._polled_files[member_id] = file
+            self._schedule_poll()
 
-    def _look_at_all(self) -> None:
-        self._at_work = dict(self._files)
-        self._wake_owner()
+    def _resume_polling_all(self) -> None:
+        self._polled_files = dict(self._files)
+        self._schedule_poll()
 
-    def _wake_owner(self) -> None:
-        """Have the owner call `look` in the next second. All agents do it at the same moment, which is cheaper."""
-        second = floor(self._owner.outside.clock() / LOOK_EVERY_S) + 1
-        self._owner.wake_at(WAKE_KEY, second * LOOK_EVERY_S)
+    def _schedule_poll(self) -> None:
+        """Make the owner call `poll_logs` in the next second. All agents do it at the same moment, which is cheaper."""
+        second = floor(self._owner.env.clock() / POLL_INTERVAL_S) + 1
+        self._owner.wake_at(WAKE_KEY, second * POLL_INTERVAL_S)
 
-    def _look_at(self, member_id: str, file: OutputFile) -> bool:
+    def _check_file(self, member_id: str, file: OutputFile) -> bool:
         try:
-            mishap = file.look()
+            problem = file.check_file()
         except LogRotationError as error:
-            self._postpone(member_id, error)
+            self._postpone_rotation(member_id, error)
             return False
-        if mishap is not None:
-            self._note_emptied(member_id)
-            self._record(member_id, mishap)
+        if problem is not None:
+            self._reset_start_offsets(member_id)
+            self._record_log_event(member_id, problem)
         return True
 
-    def _note_emptied(self, name: str) -> None:
-        for member_id in {name, beside(name)} & self._starts.keys():
-            self._starts[member_id] = 0
+    def _reset_start_offsets(self, name: str) -> None:
+        for member_id in {name, to_successor_id(name)} & self._start_offsets.keys():
+            self._start_offsets[member_id] = 0
 
     def _rotate(self, member_id: str, file: OutputFile, limits: OutputSpec) -> None:
         try:
             if file.rotate(max_bytes=limits.max_bytes, files=limits.files):
-                self._note_emptied(member_id)
+                self._reset_start_offsets(member_id)
         except LogRotationError as error:
-            self._postpone(member_id, error)
+            self._postpone_rotation(member_id, error)
         else:
             self._retry_at.pop(member_id, None)
 
-    def _postpone(self, member_id: str, error: LogRotationError) -> None:
+    def _postpone_rotation(self, member_id: str, error: LogRotationError) -> None:
         if member_id not in self._retry_at:
             self._owner.log.warning("%s", error)
-        self._retry_at[member_id] = self._owner.outside.clock() + RETRY_S
+        self._retry_at[member_id] = self._owner.env.clock() + RETRY_S
 
-    def _record(self, member_id: str, mishap: Mishap) -> None:
+    def _record_log_event(self, member_id: str, problem: LogFileProblem) -> None:
         event = Event(
             at=self._ring.now,
             kind=EventKind.MEMBER,
             subject=member_id,
             before=None,
-            after=mishap.what,
-            reason=mishap.reason,
+            after=problem.label,
+            reason=problem.reason,
         )
         self._ring.write([event])

@@ -13,7 +13,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.prober import (
-    HealthNews,
+    HealthUpdate,
     MemberHealthChanged,
     MemberIdle,
     ProbePlan,
@@ -23,59 +23,59 @@ from quaestor_actors.actors.messages.prober import (
     WatchIdleness,
     WatchMember,
 )
-from quaestor_actors.actors.messages.supervision import CarriedAddress, Ready, Stop, Stopped
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, CarriedAddress, StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.tls import channel_credentials
+from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
 from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarget
 from quaestor_actors.adapters.machine.mailbox import Mailbox
-from quaestor_actors.adapters.records.tally import Tally
+from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.metrics.tallies import PROBE, probes_file
+from quaestor_actors.core.metrics.counter_files import PROBE_BUCKETS, build_probes_file_name
 from quaestor_actors.core.probe import ProbeKind
 
-Target = tuple[str, int]
+ProbeTarget = tuple[str, int]
 """A member's id and incarnation."""
 
 _REMEDY = "let it answer health checks, or set `probe: tcp`"
 
-Report = HealthReport[Target] | MemberIdle | BaseException
+ProbeReport = HealthReport[ProbeTarget] | MemberIdle | BaseException
 
 
 @dataclass(slots=True, kw_only=True)
-class _Watched:
-    """A member that is watched."""
+class _WatchedMember:
+    """A member whose health the prober watches."""
 
     request: WatchMember
-    probes: HealthWatch[Target] | PlainProbes[Target]
-    last: MemberHealthChanged | None = None
-    """Its last reported health."""
+    probes: HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget]
+    last_health: MemberHealthChanged | None = None
+    """The last health change that was reported for the member."""
 
     @property
-    def target(self) -> Target:
+    def target(self) -> ProbeTarget:
         return self.request.member_id, self.request.incarnation
 
 
 class ProberActor(ProcessActor):
-    """The actor around the probes in `adapters.health`. One background thread watches all members."""
+    """The actor that runs the probes in `adapters.health`. One background thread watches all members."""
 
-    _idleness: IdlenessWatch[Target]
+    _idleness_watch: IdlenessWatch[ProbeTarget]
     _directory: Path
 
     def __init__(self) -> None:
         """Wait for `StartProber`."""
         super().__init__()
-        self._reports: Mailbox[Report] = self.outside.make(Mailbox)
-        self._loop = self.outside.make(LoopThread, name="prober", on_crash=self._reports.post)
+        self._reports: Mailbox[ProbeReport] = self.env.make(Mailbox)
+        self._loop = self.env.make(LoopThread, name="prober", on_crash=self._reports.post)
         self._supervisors: dict[str, CarriedAddress] = {}
         """The supervisor of each agent."""
-        self._members: dict[str, _Watched] = {}
-        self._health_watches: dict[HealthTiming, HealthWatch[Target]] = {}
-        """Members with the same timing share connections and limits."""
-        self._plain_probes: PlainProbes[Target] | None = None
-        self._tallies: dict[str, Tally] = {}
-        """The counted checks of each agent. Only the thread uses them."""
+        self._members: dict[str, _WatchedMember] = {}
+        self._health_watches: dict[HealthTiming, HealthWatch[ProbeTarget]] = {}
+        """One gRPC health watch for each timing. Members with the same timing share connections and limits."""
+        self._plain_probes: PlainProbes[ProbeTarget] | None = None
+        self._check_counters: dict[str, CounterFile] = {}
+        """The counters of each agent's health checks. Only the background thread uses them."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle the messages of the root and of supervisors."""
@@ -89,12 +89,12 @@ class ProberActor(ProcessActor):
             case WatchIdleness():
                 self._watch_idleness(message)
             case UnwatchMember(member_id=member_id, incarnation=incarnation):
-                self._loop.post(lambda: self._idleness.remove((member_id, incarnation)))
+                self._loop.post(lambda: self._idleness_watch.remove((member_id, incarnation)))
                 if (watched := self._members.get(member_id)) is not None and watched.target[1] == incarnation:
-                    self._drop(watched)
-            case Stop():
+                    self._unwatch_member(watched)
+            case StopActor():
                 self._loop.stop()
-                self.send(self.parent, Stopped(identity=self.identity))
+                self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
@@ -104,8 +104,8 @@ class ProberActor(ProcessActor):
         self._directory = message.directory
         self.watch(self._reports.fd, self._send_reports)
         self._loop.start()
-        self._idleness = self.outside.make(IdlenessWatch, loop=self._loop, on_idle=self._report_idle)
-        self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
+        self._idleness_watch = self.env.make(IdlenessWatch, loop=self._loop, on_idle=self._report_idle)
+        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
     # Members
 
@@ -113,31 +113,31 @@ class ProberActor(ProcessActor):
         self._supervisors[message.agent] = CarriedAddress(process=sender, name=message.supervisor)
         wanted = {each.member_id for each in message.members}
         for name, watched in list(self._members.items()):
-            if _agent_of(name) == message.agent and name not in wanted:
-                self._drop(watched)
+            if _get_agent_name(name) == message.agent and name not in wanted:
+                self._unwatch_member(watched)
         for each in message.members:
             self._watch_member(each)
         # A new supervisor does not know the reports to its predecessor.
-        known = (self._members[name].last for name in wanted)
-        self._report(message.agent, [each for each in known if each is not None], [])
+        known = (self._members[name].last_health for name in wanted)
+        self._report_to_supervisor(message.agent, [each for each in known if each is not None], [])
 
     def _watch_member(self, request: WatchMember) -> None:
         if (before := self._members.get(request.member_id)) is not None:
             if before.request == request:
                 return
-            self._drop(before)
-        probes = self._probes_for(request.plan)
-        watched = self._members[request.member_id] = _Watched(request=request, probes=probes)
-        self._loop.post(_adding(probes, watched.target, request))
+            self._unwatch_member(before)
+        probes = self._select_probes(request.plan)
+        watched = self._members[request.member_id] = _WatchedMember(request=request, probes=probes)
+        self._loop.post(_prepare_add_call(probes, watched.target, request))
 
-    def _drop(self, watched: _Watched) -> None:
+    def _unwatch_member(self, watched: _WatchedMember) -> None:
         del self._members[watched.request.member_id]
         self._loop.post(partial(watched.probes.remove, watched.target))
 
-    def _probes_for(self, plan: ProbePlan) -> HealthWatch[Target] | PlainProbes[Target]:
+    def _select_probes(self, plan: ProbePlan) -> HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget]:
         if plan.probe.kind is not ProbeKind.GRPC:
             if self._plain_probes is None:
-                self._plain_probes = self.outside.make(
+                self._plain_probes = self.env.make(
                     PlainProbes, loop=self._loop, on_report=self._reports.post, on_check=self._count_check
                 )
             return self._plain_probes
@@ -147,29 +147,29 @@ class ProberActor(ProcessActor):
             check_interval_s=min(1.0, plan.interval_s),
         )
         if timing not in self._health_watches:
-            self._health_watches[timing] = self.outside.make(
+            self._health_watches[timing] = self.env.make(
                 HealthWatch, loop=self._loop, timing=timing, on_report=self._reports.post, on_check=self._count_check
             )
         return self._health_watches[timing]
 
-    def _count_check(self, target: Target, duration_s: float) -> None:
-        """Count a check, on the thread."""
-        agent = _agent_of(target[0])
-        if agent not in self._tallies:
-            self._tallies[agent] = Tally(self._directory / probes_file(agent))
-        self._tallies[agent].observe(PROBE, duration_s)
+    def _count_check(self, target: ProbeTarget, duration_s: float) -> None:
+        """Count a health check. Runs on the background thread."""
+        agent = _get_agent_name(target[0])
+        if agent not in self._check_counters:
+            self._check_counters[agent] = CounterFile(self._directory / build_probes_file_name(agent))
+        self._check_counters[agent].observe(PROBE_BUCKETS, duration_s)
 
     def _watch_idleness(self, message: WatchIdleness) -> None:
         plan = message.plan
         where = IdleTarget(
             address=join_address(plan.host_name, message.port),
             service_names=plan.service_names,
-            credentials=partial(channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
+            credentials=partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
         )
         target = (message.member_id, message.incarnation)
-        self._loop.post(lambda: self._idleness.add(target, where))
+        self._loop.post(lambda: self._idleness_watch.add(target, where))
 
-    def _report_idle(self, target: Target, detail: str) -> None:
+    def _report_idle(self, target: ProbeTarget, detail: str) -> None:
         self._reports.post(MemberIdle(member_id=target[0], incarnation=target[1], detail=detail))
 
     # Reports
@@ -181,33 +181,35 @@ class ProberActor(ProcessActor):
             if isinstance(report, BaseException):
                 raise report
             if isinstance(report, MemberIdle):
-                idle.setdefault(_agent_of(report.member_id), []).append(report)
+                idle.setdefault(_get_agent_name(report.member_id), []).append(report)
                 continue
             member_id, incarnation = report.key
             watched = self._members.get(member_id)
             if watched is not None and watched.target == report.key:
                 detail = f"{report.detail}; {_REMEDY}" if report.is_unknown else report.detail
-                watched.last = MemberHealthChanged(
+                watched.last_health = MemberHealthChanged(
                     member_id=member_id, incarnation=incarnation, health=report.health, detail=detail
                 )
-                changes.setdefault(_agent_of(member_id), []).append(watched.last)
+                changes.setdefault(_get_agent_name(member_id), []).append(watched.last_health)
         for agent in changes.keys() | idle.keys():
-            self._report(agent, changes.get(agent, []), idle.get(agent, []))
+            self._report_to_supervisor(agent, changes.get(agent, []), idle.get(agent, []))
 
-    def _report(self, agent: str, changes: list[MemberHealthChanged], idle: list[MemberIdle]) -> None:
+    def _report_to_supervisor(self, agent: str, changes: list[MemberHealthChanged], idle: list[MemberIdle]) -> None:
         if changes or idle:
-            news = HealthNews(prober=self.identity.incarnation, changes=tuple(changes), idle=tuple(idle))
-            self.send(self._supervisors[agent], news)
+            update = HealthUpdate(
+                prober_incarnation=self.identity.incarnation, changes=tuple(changes), idle_members=tuple(idle)
+            )
+            self.send(self._supervisors[agent], update)
 
 
-def _agent_of(member_id: str) -> str:
+def _get_agent_name(member_id: str) -> str:
     return member_id.rpartition("/")[0]
 
 
-def _adding(
-    probes: HealthWatch[Target] | PlainProbes[Target], target: Target, request: WatchMember
+def _prepare_add_call(
+    probes: HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget], target: ProbeTarget, request: WatchMember
 ) -> Callable[[], None]:
-    """Return the call that begins to watch a member, for the thread."""
+    """Return the call with which the background thread begins to watch a member."""
     plan = request.plan
     if isinstance(probes, PlainProbes):
         plain_target = PlainTarget(
@@ -227,7 +229,7 @@ def _adding(
     health_target = HealthTarget(
         address=join_address(plan.host_name, request.port),
         service_names=plan.service_names,
-        credentials=partial(channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
+        credentials=partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
         process=request.process,
     )
     return lambda: probes.add(target, health_target)

@@ -1,4 +1,4 @@
-"""Tells the registry which members of an agent serve: all of them at an introduction, and then every change."""
+"""Tells the registry which members of an agent serve: first all of them, and then every change."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from dataclasses import replace
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.registry import Announce, Deregister, Register
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.member.state import beside
+from quaestor_actors.core.member.state import to_successor_id
 
 MemberRegistrations = Mapping[str, tuple[Registration, ...]]
 """The registrations of each member that has any."""
@@ -28,58 +28,67 @@ class AgentRegistrations:
         self._owner = owner
         self._agent = agent
         self._registry: ActorAddress | CarriedAddress | None = None
-        self._introduction = 0
-        self._registered: dict[str, tuple[Registration, ...]] = {}
+        self._epoch = 0
+        self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
 
-    def introduce(
-        self, registry: ActorAddress | CarriedAddress, introduction: int, registrations: MemberRegistrations
+    def attach_registry(
+        self, registry: ActorAddress | CarriedAddress, epoch: int, registrations: MemberRegistrations
     ) -> None:
         """Send all registrations to a new registry."""
-        self._registry, self._introduction = registry, introduction
-        self._announce(self._keep_incarnations(registrations))
+        self._registry, self._epoch = registry, epoch
+        self._announce_all(self._keep_incarnations(registrations))
 
     def update(self, registrations: MemberRegistrations) -> None:
         """Send all registrations again if any of them has changed."""
-        if (current := self._keep_incarnations(registrations)) != self._registered:
-            self._announce(current)
+        if (current := self._keep_incarnations(registrations)) != self._registrations_by_member:
+            self._announce_all(current)
 
     def _keep_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
         """Return the registrations with the incarnations under which their locations are known.
 
-        A successor on a shared port has a later one. For that, balancers would drop the location, and check it anew.
+        A successor on a shared port has a later incarnation. If that were sent, balancers would drop the location, and
+        check it anew.
         """
-        known = {each.location: each.incarnation for of_member in self._registered.values() for each in of_member}
+        known = {
+            each.location: each.incarnation
+            for member_registrations in self._registrations_by_member.values()
+            for each in member_registrations
+        }
         return {
-            name: tuple(replace(each, incarnation=known.get(each.location, each.incarnation)) for each in of_member)
-            for name, of_member in by_member.items()
+            name: tuple(
+                replace(each, incarnation=known.get(each.location, each.incarnation)) for each in member_registrations
+            )
+            for name, member_registrations in by_member.items()
         }
 
-    def _announce(self, by_member: MemberRegistrations) -> None:
+    def _announce_all(self, by_member: MemberRegistrations) -> None:
         if self._registry is None:
             return
-        self._registered = dict(by_member)
-        registrations = tuple(each for of_member in by_member.values() for each in of_member)
-        message = Announce(owner=self._agent, introduction=self._introduction, registrations=registrations)
+        self._registrations_by_member = dict(by_member)
+        registrations = tuple(each for member_registrations in by_member.values() for each in member_registrations)
+        message = AnnounceRegistrations(owner=self._agent, epoch=self._epoch, registrations=registrations)
         self._owner.send(self._registry, message)
 
-    def switch(self, name: str) -> None:
-        """Let the process beside a member take the member's name. The registry knows only locations."""
-        if second := self._registered.pop(beside(name), ()):
-            self._registered.update({name: second, beside(name): self._registered.get(name, ())})
-        # Otherwise both have the same port, and clients go on to use that location.
+    def switch_to_successor(self, name: str) -> None:
+        """Give a member's successor the member's name. The registry knows only locations."""
+        if second := self._registrations_by_member.pop(to_successor_id(name), ()):
+            self._registrations_by_member.update(
+                {name: second, to_successor_id(name): self._registrations_by_member.get(name, ())}
+            )
+        # Otherwise both have the same port, and clients continue to use that location.
 
-    def set(self, member_id: str, registrations: tuple[Registration, ...]) -> None:
+    def set_member_registrations(self, member_id: str, registrations: tuple[Registration, ...]) -> None:
         """Register a member under these locations alone; without any, deregister it."""
         if self._registry is None:
             return
-        known, current = self._registered.pop(member_id, ()), {each.location for each in registrations}
+        known, current = self._registrations_by_member.pop(member_id, ()), {each.location for each in registrations}
         if gone := tuple(each for each in known if each.location not in current):
-            deregister = Deregister(owner=self._agent, introduction=self._introduction, registrations=gone)
+            deregister = DeregisterLocations(owner=self._agent, epoch=self._epoch, registrations=gone)
             self._owner.send(self._registry, deregister)
         if known and {each.location for each in known} == current:
-            # Its successor has taken over the port.
-            self._registered[member_id] = known
+            # Its successor now has the port.
+            self._registrations_by_member[member_id] = known
         elif registrations:
-            self._registered[member_id] = registrations
-            register = Register(owner=self._agent, introduction=self._introduction, registrations=registrations)
+            self._registrations_by_member[member_id] = registrations
+            register = RegisterLocations(owner=self._agent, epoch=self._epoch, registrations=registrations)
             self._owner.send(self._registry, register)

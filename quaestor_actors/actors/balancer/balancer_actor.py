@@ -18,44 +18,48 @@ from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
-from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import LoadView, LocationView
-from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerServing, LocationStatus, Notice
+from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerServing, LocationStatus
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.balancer.xds_clients import XdsClients
+    from quaestor_actors.actors.balancer.xds_clients import XdsClientReporter
     from quaestor_actors.core.xds.clients import XdsRejected
 
 DRAIN_GRACE_S = 1.0
-"""The time for running requests after the balancer has reported NOT_SERVING; they need milliseconds."""
+"""The time that running requests get after the balancer has reported NOT_SERVING. They need milliseconds."""
 
-NEWS_PAUSE_S = 0.1
-"""The pause between two messages with changes. With thousands of locations at the same time, one message for each would
-burden three processes."""
+UPDATE_INTERVAL_S = 0.1
+"""The interval between two messages that report changed locations.
 
-THREAD_TURN_S = 0.0005
-"""How long one of Python's threads works while another waits; usually 5 ms. A request would wait so long several times
-while the other thread works through load reports."""
+When thousands of locations change at the same time, one message for each would burden three processes.
+"""
+
+THREAD_SWITCH_INTERVAL_S = 0.0005
+"""Python's thread switch interval, which is 5 ms by default.
+
+A request would wait for that time several times while the other thread processes load reports.
+"""
 
 
 class BalancerActor(ProcessActor):
-    """The actor around `adapters.balancing.balancer`."""
+    """The actor that runs `adapters.balancing.balancer`."""
 
-    _balancer: Balancer
-    _xds: XdsClients | None = None
-    """None: the balancer does not serve xDS."""
+    _balancer: BalancerServer
+    _xds: XdsClientReporter | None = None
+    """The reporter of the xDS clients, or None if the balancer does not serve xDS."""
 
     def __init__(self) -> None:
         """Wait for `StartBalancer`, which brings the specification."""
         super().__init__()
-        self._notices: Mailbox[Notice | BaseException] = self.outside.make(Mailbox)
-        self._parts: list[RegistryChanged] = []
+        self._notices: Mailbox[BalancerNotice | BaseException] = self.env.make(Mailbox)
+        self._change_parts: list[RegistryChanged] = []
         self._address = ""
-        self._is_first = True
+        self._is_first_frontend = True
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root, changes of the registry, and requests of operators."""
@@ -65,23 +69,23 @@ class BalancerActor(ProcessActor):
             case RegistryChanged():
                 self._apply_change(message)
             case ListLoads():
-                self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=self._loads(message)))
+                self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=self._list_loads(message)))
             case ListXdsClients():
                 self._list_xds_clients(message)
             case OffersRequest():
                 objections = self._balancer.find_objections(message.questions)
                 counted = self._balancer.count_calls(message.watched)
                 self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
-            case Stop():
+            case StopActor():
                 self._balancer.drain(DRAIN_GRACE_S)
                 self._balancer.stop()
-                self.send(self.parent, Stopped(identity=self.identity))
+                self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Send further notices."""
+        """Resume sending the balancer's notices after the update interval."""
         if key != "news":
             raise ValueError(f"unknown wake-up: {key}")
         self.watch(self._notices.fd, self._send_notices)
@@ -89,108 +93,113 @@ class BalancerActor(ProcessActor):
     def _start(self, message: StartBalancer, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self.watch(self._notices.fd, self._send_notices)
-        self._allow_connections()
-        sys.setswitchinterval(THREAD_TURN_S)
-        self._is_first = message.number == 1
-        self._balancer = self.outside.make(
-            Balancer,
+        self._raise_file_limit()
+        sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
+        self._is_first_frontend = message.number == 1
+        self._balancer = self.env.make(
+            BalancerServer,
             message.spec,
             number=message.number,
             directory=message.directory,
-            on_notice=self._take_notice,
+            on_notice=self._on_notice,
             on_crash=self._notices.post,
         )
         port = self._balancer.start()
         self._address = join_address(message.spec.host_name, port)
         if message.spec.xds is not None:
-            from quaestor_actors.actors.balancer.xds_clients import XdsClients  # noqa: PLC0415 - most balancers do without it
+            from quaestor_actors.actors.balancer.xds_clients import XdsClientReporter  # noqa: PLC0415 - most balancers do without it
 
-            self._xds = XdsClients(self._balancer)
+            self._xds = XdsClientReporter(self._balancer)
         self.send(sender, BalancerChanged(address=self._address))
-        self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
+        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    def _allow_connections(self) -> None:
+    def _raise_file_limit(self) -> None:
         """Raise the limit of open files to its maximum.
 
         There is a connection to each server, and 1,024 is the usual limit.
         """
-        _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+        _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
         except (OSError, ValueError) as error:
             self.log.warning("cannot raise the limit of open files: %s", error)
 
     def _apply_change(self, change: RegistryChanged) -> None:
-        self._parts.append(change)
-        if change.more:
+        self._change_parts.append(change)
+        if change.has_more_parts:
             return
-        parts, self._parts = self._parts, []
+        parts, self._change_parts = self._change_parts, []
         added = [registration for part in parts for registration in part.added]
-        if parts[0].whole:
+        if parts[0].is_snapshot:
             self._balancer.set_registrations(added)
         else:
             self._balancer.change_registrations(added=added, removed=parts[0].removed)
 
-    def _loads(self, request: ListLoads) -> tuple[LoadView, ...]:
-        locations = self._balancer.status().locations
+    def _list_loads(self, request: ListLoads) -> tuple[LoadView, ...]:
+        locations = self._balancer.build_status().locations
         wanted = (each for each in locations if each.registration.location.address in request.addresses)
-        return tuple(_load_view(each, self.epoch_of) for each in wanted)
+        return tuple(_build_load_view(each, self.to_epoch) for each in wanted)
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:
-        """Add the clients of this balancer, and ask the next one; the last one answers."""
+        """Add this balancer's xDS clients to the request and forward it; the last balancer replies."""
         if self._xds is not None:
-            request = self._xds.add_to(request)
-        if request.others:
-            self.send(request.others[0], replace(request, others=request.others[1:]))
+            request = self._xds.add_clients_to_request(request)
+        if request.remaining_frontends:
+            self.send(
+                request.remaining_frontends[0], replace(request, remaining_frontends=request.remaining_frontends[1:])
+            )
         else:
             reply = XdsClientsReply(request_id=request.request_id, clients=request.clients, left_out=request.left_out)
             self.send(request.reply_to, reply)
 
-    def _take_notice(self, notice: Notice) -> None:
+    def _on_notice(self, notice: BalancerNotice) -> None:
         """Handle a notice, on the balancer's thread."""
         if isinstance(notice, BalancerServing):
-            # The present objects live long. With 10,000 locations, a full garbage collection takes 0.7 s, in which no
-            # client gets an answer. So collect once now, before clients come, and exclude these objects afterwards.
+            # The objects that exist now are long-lived. With 10,000 locations, a full garbage collection takes 0.7 s,
+            # in which no client gets an answer. So collect once now, before clients come, and exclude these objects
+            # afterwards.
             gc.collect()
             gc.freeze()
         self._notices.post(notice)
 
     def _send_notices(self) -> None:
         self.unwatch(self._notices.fd)
-        self.wake_at("news", self.outside.clock() + NEWS_PAUSE_S)
-        news: list[LocationView] = []
+        self.wake_at("news", self.env.clock() + UPDATE_INTERVAL_S)
+        updates: list[LocationView] = []
         rejected: list[XdsRejected] = []
         for notice in self._notices.drain():
             match notice:
                 case BaseException():
                     raise notice
                 case LocationOffered(registration=registration):
-                    news.append(_view(registration, "offered", "handed out to clients"))
+                    updates.append(_build_location_view(registration, "offered", "handed out to clients"))
                 case LocationWithheld(registration=registration, reason=reason):
-                    news.append(_view(registration, "withheld", reason))
+                    updates.append(_build_location_view(registration, "withheld", reason))
                 case LocationEjected(registration=registration, reason=reason):
-                    news.append(_view(registration, "ejected", reason))
+                    updates.append(_build_location_view(registration, "ejected", reason))
                 case LocationRestored(registration=registration):
-                    news.append(_view(registration, "restored", "it has its full share of the calls again"))
+                    updates.append(
+                        _build_location_view(registration, "restored", "it has its full share of the calls again")
+                    )
                 case BalancerServing():
                     self.log.info("the first view is complete: serving on %s", self._address)
                 case _:
                     rejected.append(notice)
         # All frontends see the same locations, so only the first one reports them. Each has clients of its own.
-        news = news if self._is_first else []
+        updates = updates if self._is_first_frontend else []
         if self._xds is not None and rejected:
-            news += self._xds.news(rejected, self.outside.clock())
-        if news:
-            self.send(self.parent, BalancerChanged(address=self._address, locations=tuple(news)))
+            updates += self._xds.collect_new_rejections(rejected, self.env.clock())
+        if updates:
+            self.send(self.parent, BalancerChanged(address=self._address, locations=tuple(updates)))
 
 
-def _load_view(status: LocationStatus, epoch_of: Callable[[float], float]) -> LoadView:
+def _build_load_view(status: LocationStatus, to_epoch: Callable[[float], float]) -> LoadView:
     location, report = status.registration.location, status.report
-    total, ejection = status.errors.total, status.errors.ejection
+    total, ejection = status.errors.total_calls, status.errors.ejection
     return LoadView(
         service=location.service_name,
         address=location.address,
-        standing=status.standing.value,
+        standing=status.status.value,
         load=status.load,
         scope=location.scope,
         reason=status.reason,
@@ -201,12 +210,12 @@ def _load_view(status: LocationStatus, epoch_of: Callable[[float], float]) -> Lo
         counts_failures=status.counts_failures,
         calls=(("", total.ended, total.failed),) if total.ended else (),
         error_rate=status.errors.error_rate,
-        recent_calls=status.errors.recent.ended,
-        ejected_at=None if ejection is None else epoch_of(ejection.since),
+        recent_calls=status.errors.recent_calls.ended,
+        ejected_at=None if ejection is None else to_epoch(ejection.since),
         ejection="" if ejection is None else ejection.reason,
     )
 
 
-def _view(registration: Registration, state: str, detail: str) -> LocationView:
+def _build_location_view(registration: Registration, state: str, detail: str) -> LocationView:
     location = registration.location
     return LocationView(service=location.service_name, address=location.address, state=state, detail=detail)

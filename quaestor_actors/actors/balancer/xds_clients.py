@@ -10,91 +10,97 @@ from dataclasses import replace
 
 from quaestor_actors.actors.messages.balancer import ListXdsClients
 from quaestor_actors.actors.messages.view import LocationView, RejectionView, XdsClientView
-from quaestor_actors.adapters.balancing.balancer import Balancer
-from quaestor_actors.adapters.connections.server_connection import brief
+from quaestor_actors.adapters.balancing.balancer import BalancerServer
+from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.core.xds.clients import Rejection, XdsClient, XdsRejected
-from quaestor_actors.core.xds.names import resource_name
-from quaestor_actors.core.xds.repeated import KnownRejections, RejectionNews, news_of
-from quaestor_actors.core.xds.stream import ALL
+from quaestor_actors.core.xds.names import build_resource_name
+from quaestor_actors.core.xds.new_rejections import KnownRejections, NewRejection, select_new_rejections
+from quaestor_actors.core.xds.stream import WILDCARD
 
-LONGEST_REASON = 1000
-"""Validation errors of gRPC name each wrong field."""
-ROOM = 500_000
-"""Letters in the answer of one host. The answers of all hosts travel in one message of at most 4 MiB."""
-_CLIENT = 100
-"""Letters for the fixed parts of a client."""
+MAX_REASON_CHARS = 1000
+"""The maximum length of a rejection's reason. It is large, because gRPC's validation errors name each wrong field."""
+MAX_REPLY_CHARS = 500_000
+"""The maximum characters in one host's answer. The answers of all hosts share one message of at most 4 MiB."""
+_CLIENT_OVERHEAD_CHARS = 100
+"""The number of characters that is counted for the fixed parts of a client."""
 
 
-class XdsClients:
-    """Answers questions about the clients, and reports what they reject."""
+class XdsClientReporter:
+    """Lists the xDS clients of a balancer, and reports the resources that they reject."""
 
-    def __init__(self, balancer: Balancer) -> None:
-        """Take the balancer, which has been started."""
+    def __init__(self, balancer: BalancerServer) -> None:
+        """Store the balancer, which must have been started."""
         self._balancer = balancer
-        self._known = KnownRejections()
+        self._known_rejections = KnownRejections()
 
-    def news(self, rejected: Iterable[XdsRejected], now: float) -> list[LocationView]:
+    def collect_new_rejections(self, rejections: Iterable[XdsRejected], now: float) -> list[LocationView]:
         """Return the rejections that the root does not know yet."""
-        self._known, found = news_of(self._known, rejected, now)
-        return [_news_view(each) for each in found]
+        self._known_rejections, found = select_new_rejections(self._known_rejections, rejections, now)
+        return [_build_rejection_update(each) for each in found]
 
-    def add_to(self, request: ListXdsClients) -> ListXdsClients:
+    def add_clients_to_request(self, request: ListXdsClients) -> ListXdsClients:
         """Return a request with the clients of this balancer, as far as they fit."""
         wanted = set(request.about)
         if wanted:
-            locations = [each.registration.location for each in self._balancer.status().locations]
-            wanted |= {resource_name(each.scope, each.service_name) for each in locations if each.address in wanted}
+            locations = [each.registration.location for each in self._balancer.build_status().locations]
+            wanted |= {
+                build_resource_name(each.scope, each.service_name) for each in locations if each.address in wanted
+            }
         own = [
-            _view(client)
-            for client in self._balancer.xds_clients()
-            if not wanted or {*wanted, ALL} & {*client.services, *(each.resource for each in client.rejections)}
+            _build_client_view(client)
+            for client in self._balancer.list_xds_clients()
+            if not wanted or {*wanted, WILDCARD} & {*client.services, *(each.resource for each in client.rejections)}
         ]
         found = sorted((*request.clients, *own), key=lambda one: (not one.rejections, one.connected_s))
-        shown = tuple(_fitting(found))
-        return replace(request, clients=shown, left_out=request.left_out + len(found) - len(shown))
+        included = tuple(_select_clients_that_fit(found))
+        return replace(request, clients=included, left_out=request.left_out + len(found) - len(included))
 
 
-def _view(client: XdsClient) -> XdsClientView:
+def _build_client_view(client: XdsClient) -> XdsClientView:
     # Envoy also names each service that it has found in this way.
-    follows_all = ALL in client.services
+    follows_all = WILDCARD in client.services
     return XdsClientView(
         address=client.address,
-        node_id=_line(client.node_id),
-        cluster=_line(client.cluster),
-        user_agent=_line(client.user_agent),
-        user_agent_version=_line(client.user_agent_version),
+        node_id=_shorten_to_line(client.node_id),
+        cluster=_shorten_to_line(client.cluster),
+        user_agent=_shorten_to_line(client.user_agent),
+        user_agent_version=_shorten_to_line(client.user_agent_version),
         connected_s=client.connected_s,
-        services=(ALL,) if follows_all else tuple(map(_line, client.services)),
-        unserved=() if follows_all else tuple(map(_line, client.unserved)),
+        services=(WILDCARD,) if follows_all else tuple(map(_shorten_to_line, client.services)),
+        unserved=() if follows_all else tuple(map(_shorten_to_line, client.unserved)),
         is_current=client.is_current,
-        rejections=tuple(map(_rejection_view, client.rejections)),
+        rejections=tuple(map(_build_rejection_view, client.rejections)),
     )
 
 
-def _rejection_view(rejection: Rejection) -> RejectionView:
-    reason = brief(rejection.reason, most=LONGEST_REASON)
-    return RejectionView(kind=rejection.kind, resource=_line(rejection.resource), reason=reason)
+def _build_rejection_view(rejection: Rejection) -> RejectionView:
+    reason = to_printable_line(rejection.reason, max_length=MAX_REASON_CHARS)
+    return RejectionView(kind=rejection.kind, resource=_shorten_to_line(rejection.resource), reason=reason)
 
 
-def _line(text: str) -> str:
-    return brief(text) if text else ""
+def _shorten_to_line(text: str) -> str:
+    return to_printable_line(text) if text else ""
 
 
-def _fitting(clients: Iterable[XdsClientView]) -> Iterator[XdsClientView]:
-    """Yield the clients for which there is room; one that follows very many services leaves it to others."""
-    room = ROOM
+def _select_clients_that_fit(clients: Iterable[XdsClientView]) -> Iterator[XdsClientView]:
+    """Yield the clients that fit into the reply. One with too many services is skipped in favour of others."""
+    free_chars = MAX_REPLY_CHARS
     for one in clients:
         texts = (*one.services, *one.unserved, *(each.reason for each in one.rejections))
-        size = _CLIENT + sum(map(len, (one.node_id, one.cluster, one.user_agent, *texts)))
-        if size <= room:
-            room -= size
+        size = _CLIENT_OVERHEAD_CHARS + sum(map(len, (one.node_id, one.cluster, one.user_agent, *texts)))
+        if size <= free_chars:
+            free_chars -= size
             yield one
 
 
-def _news_view(news: RejectionNews) -> LocationView:
-    client, rejection = _view(news.client), _rejection_view(news.rejection)
+def _build_rejection_update(update: NewRejection) -> LocationView:
+    client, rejection = _build_client_view(update.client), _build_rejection_view(update.rejection)
     node = f"node {client.node_id}, " if client.node_id else ""
-    others = f"; {news.others} more {'client' if news.others == 1 else 'clients'}" if news.others else ""
+    others = (
+        f"; {update.other_client_count} more {'client' if update.other_client_count == 1 else 'clients'}"
+        if update.other_client_count
+        else ""
+    )
     return LocationView(
         service=rejection.resource or "xDS",
         address=f"client {client.address}",

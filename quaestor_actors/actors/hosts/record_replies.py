@@ -18,8 +18,8 @@ from quaestor_actors.actors.messages.records import (
     OutputReply,
     OutputRequest,
 )
-from quaestor_actors.adapters.output.log_parts import WantedLines, lines_in_order
-from quaestor_actors.adapters.output.member_output import OutputFollower, OutputPosition, TimedLine, log_paths
+from quaestor_actors.adapters.output.log_parts import LineQuery, read_lines_in_order
+from quaestor_actors.adapters.output.member_output import OutputFollower, OutputPosition, TimedLine, find_log_paths
 from quaestor_actors.adapters.records import event_log
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.secrets.log_masking import mask_lines
@@ -27,11 +27,11 @@ from quaestor_actors.core.secrets.masking import prepare_masker
 
 PAGE_BYTES = 262_144
 
-EVENT_BYTES = 256
-"""The usual size of an event, from which the number of events in a page follows."""
+TYPICAL_EVENT_BYTES = 256
+"""The typical size of an event. It determines the number of events in a page."""
 
 
-def answer(
+def answer_request(
     directory: Path, request: EventsRequest | OutputRequest, *, page_bytes: int = PAGE_BYTES
 ) -> EventsReply | OutputReply:
     """Return the reply to a request.
@@ -42,93 +42,100 @@ def answer(
         page_bytes: how much to read of each event ring, and how much output to return for all members together.
     """
     if isinstance(request, EventsRequest):
-        return _events(directory, request, page_bytes)
-    return _outputs(directory, request, page_bytes)
+        return _build_events_reply(directory, request, page_bytes)
+    return _build_output_reply(directory, request, page_bytes)
 
 
 def mask_output(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
     """Return a reply without this host's secrets in its lines. The host that asks does not know them."""
     masker = prepare_masker(frozenset(secrets))
     outputs = (
-        replace(each, lines=tuple(mask_lines(masker, each.lines, may_lack_start=True, may_lack_end=True)))
+        replace(each, lines=tuple(mask_lines(masker, each.lines, may_be_cut_at_start=True, may_be_cut_at_end=True)))
         for each in reply.outputs
     )
     return replace(reply, outputs=tuple(outputs))
 
 
-def _events(directory: Path, request: EventsRequest, page_bytes: int) -> EventsReply:
-    ahead_s = _ahead_s(request.asked_at)
-    found, complete_since = event_log.latest(directory, at_most=page_bytes, since=request.since - ahead_s)
-    if ahead_s:
-        found = [replace(event, at=event.at + ahead_s) for event in found]
-        complete_since += ahead_s
-    wanted = event_log.chosen(found, request.selectors, since=request.since, until=request.until)
-    allowed = page_bytes // EVENT_BYTES
+def _build_events_reply(directory: Path, request: EventsRequest, page_bytes: int) -> EventsReply:
+    clock_offset_s = _compute_clock_offset_s(request.asked_at)
+    found, complete_since = event_log.read_latest_events(
+        directory, max_bytes=page_bytes, since=request.since - clock_offset_s
+    )
+    if clock_offset_s:
+        found = [replace(event, at=event.at + clock_offset_s) for event in found]
+        complete_since += clock_offset_s
+    wanted = event_log.filter_events(found, request.selectors, since=request.since, until=request.until)
+    allowed = page_bytes // TYPICAL_EVENT_BYTES
     most = allowed if request.count is None else min(request.count, allowed)
     events = tuple(wanted[max(0, len(wanted) - most) :])
     has_too_many = most != request.count and len(wanted) > most
     # The request reaches further back than the events that were read.
-    lacks_some = complete_since > request.since and sum(event.at >= complete_since for event in events) < most
-    return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many or lacks_some)
+    is_incomplete = complete_since > request.since and sum(event.at >= complete_since for event in events) < most
+    return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many or is_incomplete)
 
 
-def _outputs(directory: Path, request: OutputRequest, page_bytes: int) -> OutputReply:
-    files = log_paths(directory)
-    chosen = selector.choose(request.selectors, files)
+def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int) -> OutputReply:
+    files = find_log_paths(directory)
+    chosen = selector.select_members(request.selectors, files)
     positions = dict(request.positions)
-    room = page_bytes // max(1, len(chosen.members))
-    outputs = tuple(_output(member, files[member], request, positions.get(member), room) for member in chosen.members)
-    return OutputReply(request_id=request.request_id, outputs=outputs, unknown=chosen.unknown)
+    max_bytes = page_bytes // max(1, len(chosen.members))
+    outputs = tuple(
+        _read_member_output(member, files[member], request, positions.get(member), max_bytes)
+        for member in chosen.members
+    )
+    return OutputReply(request_id=request.request_id, outputs=outputs, unknown=chosen.unknown_selectors)
 
 
-def _output(
-    member: str, path: Path, request: OutputRequest, position: OutputPosition | None, room: int
+def _read_member_output(
+    member: str, path: Path, request: OutputRequest, position: OutputPosition | None, max_bytes: int
 ) -> MemberOutput:
     follower = OutputFollower(path, position)
-    ahead_s = _ahead_s(request.asked_at)
+    clock_offset_s = _compute_clock_offset_s(request.asked_at)
     if position is None:
-        found = lines_in_order(path, _wanted(request, follower.begin, room, ahead_s))
+        found = read_lines_in_order(
+            path, _build_wanted_lines(request, follower.start_offset, max_bytes, clock_offset_s)
+        )
     else:
-        added = follower.added()
+        added = follower.read_new_lines()
         found = iter([(follower.written_at, added)])
     timed: list[TimedLine] = [(at, line) for at, lines in found for line in lines]
     lines = [line for _, line in timed]
-    kept = _newest(lines, room)
+    kept = _keep_newest_lines(lines, max_bytes)
     return MemberOutput(
         member=member,
         path=str(path),
         lines=tuple(kept),
         position=follower.position,
         is_cut=kept != lines,
-        times=tuple(None if at is None else at + ahead_s for at, _ in timed[len(timed) - len(kept) :]),
+        times=tuple(None if at is None else at + clock_offset_s for at, _ in timed[len(timed) - len(kept) :]),
     )
 
 
-def _wanted(request: OutputRequest, end: int, room: int, ahead_s: int) -> WantedLines:
-    return WantedLines(
+def _build_wanted_lines(request: OutputRequest, end: int, max_bytes: int, clock_offset_s: int) -> LineQuery:
+    return LineQuery(
         # A page cannot have more lines than bytes.
-        count=room if request.count is None else min(request.count, room),
+        count=max_bytes if request.count is None else min(request.count, max_bytes),
         end=end,
-        at_most=room,
-        since=None if request.since is None else request.since - ahead_s,
-        until=None if request.until is None else request.until - ahead_s,
-        has_times=True,
+        max_bytes=max_bytes,
+        since=None if request.since is None else request.since - clock_offset_s,
+        until=None if request.until is None else request.until - clock_offset_s,
+        includes_times=True,
     )
 
 
-def _ahead_s(asked_at: float | None) -> int:
-    """Return how far the clock of the machine that asks is ahead, in whole seconds.
+def _compute_clock_offset_s(asked_at: float | None) -> int:
+    """Return how far the requester's clock is ahead of this one, in whole seconds.
 
-    So an event has the same time in every reply.
+    Rounding gives an event the same time in every reply.
     """
     return 0 if asked_at is None else round(asked_at - time.time())
 
 
-def _newest(lines: list[bytes], room: int) -> list[bytes]:
+def _keep_newest_lines(lines: list[bytes], max_bytes: int) -> list[bytes]:
     """Return as many of the last lines as fit. If even the last one is too long, its end is cut off."""
     kept: list[bytes] = []
     for line in reversed(lines):
-        if (room := room - len(line) - 1) < 0:
-            return kept[::-1] if kept else [line[: room + len(line)]]
+        if (max_bytes := max_bytes - len(line) - 1) < 0:
+            return kept[::-1] if kept else [line[: max_bytes + len(line)]]
         kept.append(line)
     return kept[::-1]

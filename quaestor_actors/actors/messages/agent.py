@@ -11,9 +11,9 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.agent.state import Event, MemberFact, RestartMember, RestartRolling, RunDue
-from quaestor_actors.core.agent.trial import Stage
-from quaestor_actors.core.hosts.grants import JobRecord, StepRequest, StepResult, StepTurn
+from quaestor_actors.core.agent.state import Event, MemberFactReported, RestartMember, RestartRolling, RunDue
+from quaestor_actors.core.agent.trial import TrialStage
+from quaestor_actors.core.hosts.grants import JobRecord, StepPermit, StepRequest, StepResult
 from quaestor_actors.core.member.state import (
     DrainRequested,
     Fact,
@@ -26,7 +26,7 @@ from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.tree.cluster_agents import AgentReport
 
 if TYPE_CHECKING:
-    from quaestor_actors.core.xds.bootstrap import ControlPlane
+    from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,29 +37,29 @@ class AgentPlan:
     rules: MemberRules
     heartbeat_interval_s: float
     grant: int = 0
-    """Number of the grant that says which members of a floating agent run here; 0: there is none yet."""
+    """The number of the grant that says which members of a floating agent run here; 0: there is none yet."""
     change: int = 0
     """The number of the change that brings `spec`; 0: its members take it on without a trial."""
-    former: AgentSpec | None = None
+    previous: AgentSpec | None = None
     """The last good specification, while the change is on trial; None: there is none, or no trial."""
-    former_rules: MemberRules | None = None
-    """The rules that belong to it."""
-    most: int | None = None
-    """How many members may take on `spec`; None: all."""
-    control_plane: ControlPlane | None = None
-    """Where clients in the members find services by xDS; None: they do not get to know."""
+    previous_rules: MemberRules | None = None
+    """The member rules of the last good specification."""
+    max_changed_members: int | None = None
+    """The maximum number of members that may change to `spec`; None: all."""
+    control_plane: ControlPlaneTarget | None = None
+    """The control plane at which clients in the members find services by xDS; None: they are not told."""
     host: str = ""
     """The name of this host among several."""
     is_new: bool = False
-    """The change is on trial, and the last good configuration does not have this agent."""
-    stage: Stage = Stage.REPLACE
+    """Whether the change is on trial, and the last good configuration does not have this agent."""
+    stage: TrialStage = TrialStage.REPLACE
     released: frozenset[str] = frozenset()
     failure: str = ""
-    """These three as in `core.changes.progress`."""
-    held: str = ""
-    """Why members must neither start nor be replaced yet; empty: they may."""
-    turn: StepTurn = field(default_factory=StepTurn)
-    """Of a floating one-off step."""
+    """The reason why no agent may continue the change. Like `stage` and `released`, from `core.changes.progress`."""
+    hold_reason: str = ""
+    """The reason why members must neither start nor be replaced yet; empty: they may."""
+    step_permit: StepPermit = field(default_factory=StepPermit)
+    """The coordinator's token and answer for a floating one-off step, which say whether it may run here."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,9 +72,9 @@ class StartAgent:
     state_path: Path
     log_directory: Path
     gate_open: bool = True
-    """False: members wait for OpenAgent."""
+    """Whether members may start at once; otherwise they wait for OpenAgent."""
     fresh: bool = True
-    """The cluster was just launched: members that were stopped or given up start again."""
+    """Whether the cluster was just launched, so that members that were stopped or given up start again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ class ConfigureAgent:
     """The client of the HTTP API that has scaled the agent; empty: there is none."""
 
 
-class Command(StrEnum):
+class MemberCommand(StrEnum):
     """The commands of operators for members."""
 
     START = "start"
@@ -99,7 +99,7 @@ class Command(StrEnum):
     RESTART = "restart"
     DRAIN = "drain"
     RUN_NOW = "run_now"
-    """For jobs alone, so no host of an earlier version gets it."""
+    """The command to run a job now. It is only for jobs, so no host of an earlier version gets it."""
     RESTART_ROLLING = "restart_rolling"
 
 
@@ -107,23 +107,23 @@ class Command(StrEnum):
 class CommandMembers:
     """From an operator, through the root: start, stop, restart or drain these members."""
 
-    command: Command
+    command: MemberCommand
     members: tuple[str, ...]
     by: str = ""
-    """As in `CommandRequest`."""
+    """The name of the client that has sent the command, as in `CommandRequest`."""
     number: int = 0
-    """Increases with every command; see `AgentChanged.last_command`."""
+    """The sequence number of the command; see `AgentChanged.last_command`."""
     record: str = ""
-    """From a backup: the record that a job takes before the command."""
+    """The record from a backup that a job restores before the command."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegistryAt:
+class RegistryAvailable:
     """From the root: the registry is ready. Send it all registrations, then every change."""
 
     registry: ActorAddress | CarriedAddress
-    introduction: int
-    """Increases with every introduction. The agent adds it to all of its messages to the registry."""
+    epoch: int
+    """A number that grows with each of these messages. The agent adds it to all of its messages to the registry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,46 +132,46 @@ class AgentChanged:
 
     agent: str
     incarnation: int
-    """Of the agent's supervisor. The last message of a dead one may come after the first of its successor."""
+    """The incarnation of the agent's supervisor. A dead one's last message may follow its successor's first."""
     report: AgentReport
     members: tuple[MemberView, ...] = ()
-    gone: tuple[str, ...] = ()
-    """Members that are no longer configured and have ended."""
+    removed_members: tuple[str, ...] = ()
+    """The members that are no longer configured and have ended."""
     is_complete: bool = False
-    """The supervisor has just taken over, and `members` is complete."""
+    """Whether `members` lists all members, as it does when the supervisor has just adopted them."""
     grant: int = 0
     """The last grant that the agent has carried out; see `AgentPlan`."""
     last_command: int = 0
-    """Number of the last command that the agent has carried out. A successor gets the later ones again."""
+    """The number of the last command that the agent has carried out. A successor gets the later ones again."""
     restarts: tuple[float, ...] = ()
-    """The recent restarts of its members, in seconds since the epoch; only with an intensity."""
+    """The times of the members' recent restarts, in seconds since the epoch; only with an intensity."""
     record: JobRecord | None = None
-    """Of a floating job: the record that the store should have."""
+    """The record of a floating job that the store should have."""
     step_request: StepRequest | None = None
     step_result: StepResult | None = None
-    """These two of a floating one-off step, as in `core.hosts.floating_step`."""
+    """The result of a floating one-off step. This field and `step_request` are as in `core.hosts.floating_step`."""
 
 
-def events_of(message: CommandMembers) -> tuple[Event, ...]:
+def build_command_events(message: CommandMembers) -> tuple[Event, ...]:
     """Return the events that carry out a command."""
     names, by = message.members, f"by {message.by or 'hand'}"
     match message.command:
-        case Command.START:
-            undrain = [_fact(name, UndrainRequested(reason=f"put back {by}")) for name in names]
-            return (*undrain, *(_fact(name, StartRequested(reason=f"started {by}")) for name in names))
-        case Command.STOP:
-            return tuple(_fact(name, StopRequested(reason=f"stopped {by}")) for name in names)
-        case Command.RESTART:
+        case MemberCommand.START:
+            undrain = [_build_member_fact(name, UndrainRequested(reason=f"put back {by}")) for name in names]
+            return (*undrain, *(_build_member_fact(name, StartRequested(reason=f"started {by}")) for name in names))
+        case MemberCommand.STOP:
+            return tuple(_build_member_fact(name, StopRequested(reason=f"stopped {by}")) for name in names)
+        case MemberCommand.RESTART:
             return tuple(RestartMember(member_id=name, reason=f"restarted {by}") for name in names)
-        case Command.RESTART_ROLLING:
+        case MemberCommand.RESTART_ROLLING:
             return (RestartRolling(members=names, reason=f"restarted {by}, one after the other"),)
-        case Command.DRAIN:
-            return tuple(_fact(name, DrainRequested(reason=f"drained {by}")) for name in names)
-        case Command.RUN_NOW:
+        case MemberCommand.DRAIN:
+            return tuple(_build_member_fact(name, DrainRequested(reason=f"drained {by}")) for name in names)
+        case MemberCommand.RUN_NOW:
             return (RunDue(reason=f"started {by}"),)
         case _:
             assert_never(message.command)
 
 
-def _fact(name: str, fact: Fact) -> MemberFact:
-    return MemberFact(member_id=name, fact=fact)
+def _build_member_fact(name: str, fact: Fact) -> MemberFactReported:
+    return MemberFactReported(member_id=name, fact=fact)

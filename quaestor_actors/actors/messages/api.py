@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.spec import ApiSpec
 
 
@@ -13,7 +13,7 @@ from quaestor_actors.core.spec import ApiSpec
 class StartApi:
     """From the root: listen, and answer clients."""
 
-    identity: Identity
+    identity: ActorIdentity
     spec: ApiSpec
     directory: Path
     """The cluster's runtime directory."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import LocationView, XdsClientView
 from quaestor_actors.core.spec import BalancerSpec
 
@@ -16,17 +16,17 @@ from quaestor_actors.core.spec import BalancerSpec
 class StartBalancer:
     """From the root: listen, and answer NOT_SERVING until the registry has sent its locations."""
 
-    identity: Identity
+    identity: ActorIdentity
     spec: BalancerSpec
     number: int
-    """Of the `spec.frontends` that share the port, from 1."""
+    """The number of this frontend among the `spec.frontends` that share the port, from 1."""
     directory: Path
-    """Where the frontends find each other."""
+    """The directory in which the frontends find each other."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerChanged:
-    """To the root: where the balancer listens, news about its locations, and rejections."""
+    """To the root: the balancer's address, updates about its locations, and rejections."""
 
     address: str
     locations: tuple[LocationView, ...] = ()
@@ -48,8 +48,8 @@ class ListXdsClients:
     request_id: str
     reply_to: ActorAddress
     about: tuple[str, ...]
-    """As in `XdsClientsRequest`."""
-    others: tuple[ActorAddress, ...]
-    """The frontends that have not added theirs yet."""
+    """The services or addresses whose clients are wanted, as in `XdsClientsRequest`."""
+    remaining_frontends: tuple[ActorAddress, ...]
+    """The frontends that have not added their clients yet."""
     clients: tuple[XdsClientView, ...] = ()
     left_out: int = 0

@@ -5,54 +5,54 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
     from thespian.actors import ActorAddress
 
-    from quaestor_actors.core.changes.plan import Plan
+    from quaestor_actors.core.changes.plan import ChangePlan
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationRequest(Crossing):
-    """From an operator to the root of any host: have the launcher there change its configuration."""
+class ConfigurationRequest(WireMessage):
+    """From an operator to the root of any host: make the launcher there change its configuration."""
 
     request_id: str
     by: str = ""
     """The operator's name, with the host on which the command runs."""
     goes_back: bool = False
-    """Use the last good configuration before the present one, and not the files."""
+    """Whether to use the last good configuration before the current one instead of the files."""
     entry: int = 0
-    """Use this configuration of the history; 0: none. It is for the own host alone: older ones would ignore it."""
+    """The history entry to use; 0: none. Only for the operator's own host: older versions would ignore it."""
     canary: str = ""
-    """How many members of each agent change, as an operator types it; empty: all. For the own host alone."""
+    """How many members of each agent change, as an operator types it; empty: all. Only for the operator's host."""
     files: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)
-    """Configuration files by name, to be written into the folder of that host; others stay as they are there."""
+    """The configuration files to write into that host's directory, by name. Other files there stay unchanged."""
     only_plans: bool = False
-    """Change nothing, and return the plan."""
+    """Whether to return only the plan, and change nothing."""
     digest: str = ""
-    """That of the plan that the operator has confirmed; empty: any plan will do."""
+    """The digest of the plan that the operator has confirmed; empty: any plan will do."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationReply(Crossing):
+class ConfigurationReply(WireMessage):
     """The answer to one ConfigurationRequest."""
 
     request_id: str
     refusal: str = ""
-    """Why nothing was changed, for people; empty: the change has begun, or is possible."""
-    plan: Plan | None = None
+    """The readable reason why nothing was changed; empty: the change has begun, or is possible."""
+    plan: ChangePlan | None = None
     """The changes that the host would make, if the request was for a plan."""
     number: int = 0
     """The number of the configuration in the history of that host; 0: the request was for a plan."""
     is_outdated: bool = False
-    """The request was refused because the plan is no longer the confirmed one."""
+    """Whether the request was refused because the plan is no longer the confirmed one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationWanted:
-    """To the launcher: a request, and who waits for the reply."""
+    """To the launcher: a configuration request, and the address that waits for the reply."""
 
     request: ConfigurationRequest
     reply_to: ActorAddress

@@ -1,7 +1,7 @@
 """Messages between the root and the coordinator.
 
-They also exchange events and effects of `core.hosts.coordination`: the root sends `RunningChanged` and `Leaving`, and
-the coordinator sends `Grant`, `RecordsStored` and `StepsAnswered`.
+They also exchange events and effects of `core.hosts.coordination`: the root sends `RunningSlotsChanged` and `Leaving`,
+and the coordinator sends `Grant`, `JobRecordsStored` and `StepsAnswered`.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import CoordinationView
 from quaestor_actors.core.spec import Floating, StoreSpec
 
@@ -18,25 +18,25 @@ from quaestor_actors.core.spec import Floating, StoreSpec
 class StartCoordinator:
     """From the root: agree with the other hosts on which host runs which member."""
 
-    identity: Identity
+    identity: ActorIdentity
     host: str
     hosts: tuple[str, ...]
-    floating: tuple[Floating, ...]
+    floating_agents: tuple[Floating, ...]
     store: StoreSpec
     """The store that all hosts share."""
     directory: Path
-    """The folder of the term file."""
+    """The directory of the term file."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureCoordinator:
     """From the root: these agents float from now on."""
 
-    floating: tuple[Floating, ...]
+    floating_agents: tuple[Floating, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinationReported:
-    """To the root: the coordinator's state, for people."""
+    """To the root: the coordinator's state, for status output."""
 
     view: CoordinationView

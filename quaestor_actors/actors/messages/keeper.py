@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.spec import AgentSpec, StoreSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartKeeper:
-    """From the root: look after the etcd of this agent."""
+    """From the root: manage the etcd of this agent."""
 
-    identity: Identity
+    identity: ActorIdentity
     agent: AgentSpec
     store: StoreSpec
-    """Its first endpoint is this host's."""
+    """The specification of the store. Its first endpoint is this host's."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdWaits:
+class EtcdWaitReported:
     """To the root: why etcd does not serve."""
 
     reason: str
-    """Empty: it serves, or the reason is unknown."""
+    """The reason why etcd does not serve; empty if it serves, or the reason is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

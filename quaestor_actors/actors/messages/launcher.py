@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 # Only for annotations: a command that loads this module starts faster without them.
 if TYPE_CHECKING:
-    from quaestor_actors.actors.messages.supervision import Identity
+    from quaestor_actors.actors.messages.supervision import ActorIdentity
     from quaestor_actors.actors.messages.view import (
         ActorView,
         AgentView,
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
         MemberView,
         RegistryView,
     )
-    from quaestor_actors.core.changes.plan import Plan
-    from quaestor_actors.core.changes.verdict import Canary, Change, Verdict
+    from quaestor_actors.core.changes.plan import ChangePlan
+    from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict, ConfigurationChange
     from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 
@@ -28,65 +28,65 @@ if TYPE_CHECKING:
 class StartRoot:
     """From the launcher: run this cluster, and report its changes."""
 
-    identity: Identity
+    identity: ActorIdentity
     spec: ClusterSpec
     environment: tuple[tuple[str, str], ...] = field(repr=False)
     state_directory: Path
     log_directory: Path
-    former: tuple[AgentSpec, ...] = ()
-    """Agents that are no longer configured. The last tree may not have ended all of their members."""
-    change: Change | None = None
+    removed_agents: tuple[AgentSpec, ...] = ()
+    """The agents that are no longer configured. The last tree may not have ended all of their members."""
+    change: ConfigurationChange | None = None
     """The change that brings the specification; None: members take it on without a trial."""
     configuration: ConfigurationView | None = None
-    """See `ConfigurationNoted`."""
+    """The view of the last configuration, for status output; see `ShowConfiguration`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Changed:
+class TreeChanged:
     """To the launcher, and to those who have sent `FollowTree`: the parts of the tree that have changed."""
 
     members: tuple[MemberView, ...] = ()
-    gone: tuple[str, ...] = ()
+    removed_members: tuple[str, ...] = ()
     agents: tuple[AgentView, ...] = ()
     actors: tuple[ActorView, ...] = ()
     locations: tuple[LocationView, ...] = ()
     registry: RegistryView | None = None
-    """None: unchanged."""
-    said: tuple[str, ...] = ()
+    """The new view of the registry; None: unchanged."""
+    announcements: tuple[str, ...] = ()
     """Sentences about the cluster as a whole."""
     hosts: tuple[HostView, ...] = ()
     configuration: ConfigurationView | None = None
-    """None: unchanged."""
+    """The new view of the configuration; None: unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEnding:
-    """To the same: the cluster ends by itself, or an operator has asked for it. Stopped follows."""
+    """To the launcher and the followers: the cluster stops, by itself or on request. `Stopped` follows."""
 
     reason: str
-    failed: bool
+    has_failed: bool
     with_members: bool = False
-    """Every member ends with it, whatever `clusterShutdownAction` says."""
+    """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
-    """Members get no time to end by themselves."""
+    """Whether members get no time to end by themselves."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reload:
+class ReloadSpec:
     """From the launcher: run this specification from now on."""
 
     spec: ClusterSpec
-    change: Change | None = None
-    """The change that brings it; None: members take it on without a trial."""
-    plan: Plan | None = None
-    """The one that the launcher has made; None: everything happens at once."""
-    is_same: bool = False
-    """The root has the specification already: its change is promoted, paused or committed."""
+    change: ConfigurationChange | None = None
+    """The change that brings the specification; None: members adopt it without a trial."""
+    plan: ChangePlan | None = None
+    """The plan that the launcher has made; None: everything happens at once."""
+    is_same_spec: bool = False
+    """Whether the root has the specification already, so that its change is promoted, paused or committed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationNoted:
-    """From the launcher: show this about the configuration."""
+class ShowConfiguration:
+    """From the launcher: show this view of the configuration in status output."""
 
     view: ConfigurationView
 
@@ -95,38 +95,38 @@ class ConfigurationNoted:
 class ChangeJudged:
     """To the launcher: the trial of a configuration has ended."""
 
-    verdict: Verdict
+    verdict: ChangeVerdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reloaded:
+class SpecReloaded:
     """To the launcher: the changes of the new specification."""
 
-    plan: Plan
+    plan: ChangePlan
 
 
-class Step(StrEnum):
-    """What an operator wants of the configuration."""
+class ConfigurationAction(StrEnum):
+    """The action that an operator requests on the configuration."""
 
     APPLY = "apply"
     """Read the files again."""
     ROLL_BACK = "roll_back"
     """Use a configuration of the history."""
     PROMOTE = "promote"
-    """Let all members take on the one on trial."""
+    """Give all members the configuration on trial."""
     ABORT = "abort"
-    """Put the last good one in force again."""
+    """Put the last good configuration in force again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReloadWanted:
+class ReloadRequested:
     """To the launcher: change the configuration, as an operator has asked for it."""
 
-    step: Step = Step.APPLY
+    step: ConfigurationAction = ConfigurationAction.APPLY
     by: str = ""
-    """The operator."""
+    """The operator's name."""
     entry: int = 0
-    """As in `ReloadRequest`."""
+    """The number of the configuration in the history, as in `ReloadRequest`."""
     canary: Canary | None = None
 
 
@@ -141,15 +141,15 @@ class Pong:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Scaled:
+class AgentScaled:
     """To the launcher: an operator has scaled an agent."""
 
     before: ClusterSpec
     after: ClusterSpec
-    plan: Plan
+    plan: ChangePlan
     agent: str
     count: int
-    received: int
-    """How many `Reload`s the root had got. A later one undoes this."""
+    reloads_received: int
+    """The number of `ReloadSpec` messages that the root had received. A later one undoes this scaling."""
     by: str = ""
-    """As in `CommandRequest`."""
+    """The name of the client that has scaled the agent, as in `CommandRequest`."""

@@ -9,34 +9,35 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from quaestor_actors.actors.messages.view import LoadView
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadsRequest(Crossing):
+class LoadsRequest(WireMessage):
     """From any program with the cookie: return how busy the members of this host are, and how many calls they fail."""
 
     request_id: str
     addresses: tuple[str, ...] = ()
-    """From another host: return what the balancer here knows of these locations instead. 0.2.0 ignores this."""
+    """The addresses that another host asks this host's balancer about, instead of its own. 0.2.0 ignores this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadsReply(Crossing):
+class LoadsReply(WireMessage):
     """The answer to one LoadsRequest."""
 
     request_id: str
     loads: tuple[LoadView, ...]
     is_complete: bool = True
-    """False: a balancer does not run at the moment, or has not answered."""
+    """Whether all balancers have answered. False if one does not run at the moment, or is silent."""
 
 
 def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadView]]) -> tuple[LoadView, ...]:
     """Return one view of each location at these addresses.
 
     Args:
-        addresses: of the members of one host.
-        answers: of the balancers, by host. The first one that knows a location gives its standing and its load.
+        addresses: the addresses of the members of one host.
+        answers: the loads from the balancers, by host. The first one that knows a location gives its status and its
+            load.
     """
     wanted = frozenset(addresses)
     found: dict[tuple[str, str, str], list[LoadView]] = {}
@@ -49,12 +50,14 @@ def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadVie
 
 
 def _merge_location(views: Sequence[LoadView]) -> LoadView:
-    # A server tells every balancer the same. Each client reports to only one, which may so know of more failures.
+    # A server tells every balancer the same. Each client reports to only one balancer, which may thus know of more
+    # failures.
     from_server = [each for each in views if each.counts_failures]
     counted = [max(from_server, key=lambda each: round(each.error_rate or 0.0, 1))] if from_server else views
     ejecting = sorted((each for each in views if each.ejected_at is not None), key=lambda each: each.ejected_at or 0.0)
     first = ejecting[0] if ejecting else views[0]
-    # An ejected member gets few calls. Beside them, the earlier successes that other balancers have seen would mislead.
+    # An ejected member gets few calls. Compared with these, the earlier successes that other balancers have seen would
+    # mislead.
     rated = ejecting or counted
     return replace(
         views[0],
@@ -68,7 +71,7 @@ def _merge_location(views: Sequence[LoadView]) -> LoadView:
 
 
 def _average_error_rate(views: Iterable[LoadView]) -> float | None:
-    """Return the mean of some error rates. Each one counts as much as its balancer has seen calls lately."""
+    """Return the mean of the error rates, each weighted by the number of recent calls that its balancer saw."""
     rates = [(each.error_rate, max(1, each.recent_calls)) for each in views if each.error_rate is not None]
     total = sum(ended for _, ended in rates)
     return sum(rate * ended for rate, ended in rates) / total if total else None

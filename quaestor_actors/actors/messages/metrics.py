@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.spec import MetricsSpec
 
@@ -14,9 +14,9 @@ from quaestor_actors.core.spec import MetricsSpec
 class StartMetrics:
     """From the root: listen, and ask the root for the state of the cluster at each request."""
 
-    identity: Identity
+    identity: ActorIdentity
     spec: MetricsSpec
     directory: Path
-    """Where other processes keep their counters."""
+    """The directory in which other processes keep their counters."""
     certificates: tuple[CertificateFiles, ...]
-    """Those that the cluster presents."""
+    """The files of the certificates that the cluster presents."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.spec import ReceiverSpec
 
@@ -14,7 +14,7 @@ from quaestor_actors.core.spec import ReceiverSpec
 class StartNotifier:
     """From the root: tell the receivers of incidents."""
 
-    identity: Identity
+    identity: ActorIdentity
     receivers: tuple[ReceiverSpec, ...]
     certificates: tuple[CertificateFiles, ...]
     host: str

@@ -5,33 +5,33 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measurement(Crossing):
-    """The use of one host and of its members, at one moment."""
+class HostMeasurement(WireMessage):
+    """The resource usage of one host and of its members, at one moment."""
 
     at: float
-    """Monotonic seconds of that host."""
+    """The time of the measurement, in monotonic seconds of that host."""
     members: tuple[tuple[str, float | None, int], ...]
-    """Name, per cent of one processor, and resident bytes. Plain tuples travel without the names of fields."""
+    """Each member's name, per cent of one CPU, and resident bytes. Plain tuples travel without field names."""
     loads: tuple[LoadView, ...]
     cpu_percent: float | None
-    """Of all processors of the machine; None: this is the first measurement."""
+    """The usage of all CPUs of the machine, in per cent; None: this is the first measurement."""
     memory_percent: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaderView(Crossing):
+class LeaderView(WireMessage):
     """A group of services, and its leader."""
 
     group: str
     members: tuple[str, ...]
     leader: str
-    """Empty: it has none."""
+    """The name of the leader; empty if the group has none."""
     pid: int | None
-    """Of the leader, if it runs on this host."""
+    """The pid of the leader, if it runs on this host."""
     since: float | None
     """When the leader's term began, in seconds since the epoch."""
     why: str
@@ -39,54 +39,54 @@ class LeaderView(Crossing):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Surroundings(Crossing):
+class HostFacts(WireMessage):
     """The facts about a host that its tree does not know."""
 
     warnings: tuple[str, ...] = ()
-    """For people: a full disk, a killed launcher, a configuration that cannot be used."""
+    """Readable warnings: a full disk, a killed launcher, a configuration that cannot be used."""
     groups: tuple[LeaderView, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ObservationRequest(Crossing):
-    """To a root: answer as soon as there is news after an earlier reply. A new measurement is news, too."""
+class ObservationRequest(WireMessage):
+    """To a root: answer as soon as there is an update after an earlier reply. A new measurement counts, too."""
 
     request_id: str
     observer: str = ""
     number: int = 0
-    """Both are those of the last reply. Without them the answer comes at once, and has everything."""
+    """The change number of the last reply. Without it and `observer`, the answer comes at once, and is complete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ObservationReply(Crossing):
+class ObservationReply(WireMessage):
     """The answer to one ObservationRequest. It has only the parts that have changed."""
 
     request_id: str
     observer: str = ""
-    """Differs for each process that observes; empty: this host has no observer."""
+    """An id that differs for each observing process; empty: this host has no observer."""
     number: int = 0
     tree: TreeView | None = None
-    """The whole tree. Its actors are those of users."""
+    """The whole tree, with user actors as its only actors."""
     members: tuple[MemberView, ...] = ()
-    """Members that have changed in the tree of an earlier reply."""
-    measurement: Measurement | None = None
-    surroundings: Surroundings | None = None
+    """The members that have changed in the tree of an earlier reply."""
+    measurement: HostMeasurement | None = None
+    surroundings: HostFacts | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UsageRequest(Crossing):
-    """To a root: return the last hour of a member."""
+class UsageRequest(WireMessage):
+    """To a root: return a member's usage of the last hour."""
 
     request_id: str
     member: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UsageReply(Crossing):
+class UsageReply(WireMessage):
     """The answer to one UsageRequest."""
 
     request_id: str
     samples: tuple[tuple[float, float | None, int | None, float | None], ...] = ()
-    """Age in seconds, per cent of one processor, resident bytes, and load; the oldest first."""
+    """Tuples of age in seconds, per cent of one CPU, resident bytes, and load; the oldest first."""
     refusal: str = ""
-    """Why there are none, for people."""
+    """The readable reason why there are no samples."""

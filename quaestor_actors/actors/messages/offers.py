@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.crossing import Crossing
-from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, Place
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, ServiceAddress
+from quaestor_actors.core.wire_message import WireMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,46 +20,49 @@ class OffersWanted:
     """The name of the supervisor."""
     request_id: str
     questions: tuple[OfferQuestion, ...]
-    watched: tuple[Place, ...] = ()
+    watched_places: tuple[ServiceAddress, ...] = ()
     is_new: bool = False
-    """The change adds the agent, so the members that it removes are the old version."""
+    """Whether the change adds the agent, so that the members that it removes are the old version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OffersRequest(Crossing):
-    """To a balancer or the registry: answer. To the hosts actor: ask the other hosts. To a root: ask your balancers."""
+class OffersRequest(WireMessage):
+    """A request for objections. A balancer or the registry answers; a root or the hosts actor passes it on.
+
+    A root asks its balancers, and the hosts actor asks the other hosts.
+    """
 
     request_id: str
     questions: tuple[OfferQuestion, ...]
-    watched: tuple[Place, ...] = ()
-    """The places whose calls are wanted."""
+    watched: tuple[ServiceAddress, ...] = ()
+    """The places whose call counts are wanted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OffersReply(Crossing):
+class OffersReply(WireMessage):
     """The answer to one OffersRequest or OffersWanted."""
 
     request_id: str
     objections: tuple[str, ...]
-    """One for each question; empty: there is none."""
+    """The objection to each question; an empty text if there is none."""
     counted: tuple[CountedCalls, ...] = ()
-    """For each watched place, from one balancer of each host that has answered."""
+    """The call counts of each watched place, from one balancer of each host that has answered."""
 
-    def counted_by(self, source: str) -> tuple[CountedCalls, ...]:
-        """Return the counted calls, with the name of the one who has sent them added to their source."""
+    def label_counts_with_source(self, source: str) -> tuple[CountedCalls, ...]:
+        """Return the counted calls, with the sender's name put in front of their source."""
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)
 
 
 def merge_objections(count: int, answers: Iterable[tuple[str, Iterable[str]]]) -> tuple[str, ...]:
-    """Return the first objection to each of so many questions.
+    """Return the first objection to each question.
 
     Args:
         count: the number of questions.
-        answers: for each one who was asked, the words that begin its objections, and these.
+        answers: for each source that was asked, a prefix for its objections, and the objections.
     """
     merged = [""] * count
-    for beginning, objections in answers:
+    for prefix, objections in answers:
         for index, objection in zip(range(count), objections, strict=False):
             if objection and not merged[index]:
-                merged[index] = beginning + objection
+                merged[index] = prefix + objection
     return tuple(merged)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.messages.launcher import Step
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.actors.messages.launcher import ConfigurationAction
+from quaestor_actors.core.wire_message import WireMessage
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
-    from quaestor_actors.actors.messages.agent import Command
+    from quaestor_actors.actors.messages.agent import MemberCommand
     from quaestor_actors.actors.messages.view import RegistrationView, XdsClientView
-    from quaestor_actors.core.changes.plan import Plan
+    from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.changes.scaling import Unscalable
     from quaestor_actors.core.changes.verdict import Canary
     from quaestor_actors.core.spec import ClusterSpec
@@ -20,16 +20,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadRequest:
-    """From an operator: have the launcher change its configuration. This increases `TreeView.reloads`."""
+    """From an operator: make the launcher change its configuration. This increases `TreeView.reloads`."""
 
     request_id: str
-    step: Step = Step.APPLY
+    step: ConfigurationAction = ConfigurationAction.APPLY
     by: str = ""
     """The operator's name."""
     entry: int = 0
     """The number in the history of the configuration to roll back to, to promote or to abort; 0: the one on trial."""
     canary: Canary | None = None
-    """None: all members take it on."""
+    """The size of the canary; None: all members get the configuration."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,18 +41,18 @@ class ReloadReply:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndRequest:
-    """From an operator: end the cluster on this host."""
+    """From an operator: stop the cluster on this host."""
 
     request_id: str
     with_members: bool = False
-    """Every member ends with it, whatever `clusterShutdownAction` says."""
+    """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
-    """Members get no time to end by themselves."""
+    """Whether members get no time to end by themselves."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndReply:
-    """The answer to one EndRequest: the cluster ends, or did so already."""
+    """The answer to one EndRequest: the cluster is stopping, or was already."""
 
     request_id: str
 
@@ -70,53 +70,53 @@ class PlanReply:
     """The answer to one PlanRequest."""
 
     request_id: str
-    plan: Plan
+    plan: ChangePlan
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CommandRequest(Crossing):
+class CommandRequest(WireMessage):
     """From an operator: start, stop, restart or drain the members that the selectors name."""
 
     request_id: str
-    command: Command
+    command: MemberCommand
     selectors: tuple[str, ...]
     by: str = ""
-    """The name of the client of the HTTP API that wants it; empty: somebody at a command line."""
+    """The name of the HTTP API's client that sent the command; empty: somebody at a command line."""
     records: tuple[tuple[str, str], ...] = ()
-    """From a backup: agents of jobs, each with the record that it takes before the command. 0.2.0 only obeys that."""
+    """Job agents, each with the record from a backup to restore before the command. 0.2.0 ignores the records."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CommandReply(Crossing):
+class CommandReply(WireMessage):
     """The answer to one CommandRequest."""
 
     request_id: str
     members: tuple[str, ...]
     """The members that the command applies to."""
     unknown: tuple[str, ...]
-    """Selectors that match no member. If there is one, the command was not carried out."""
+    """The selectors that match no member. If there is one, the command was not carried out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ScaleRequest(Crossing):
+class ScaleRequest(WireMessage):
     """From an operator: run this number of members of an agent."""
 
     request_id: str
     agent: str
     count: int
     by: str = ""
-    """As in `CommandRequest`."""
+    """The name of the client that sent the request, as in `CommandRequest`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ScaleReply(Crossing):
+class ScaleReply(WireMessage):
     """The answer to one ScaleRequest."""
 
     request_id: str
-    plan: Plan
-    """The changes that follow."""
+    plan: ChangePlan
+    """The changes that the scaling causes."""
     refused: Unscalable | None = None
-    """Why the agent cannot be scaled."""
+    """The reason why the agent cannot be scaled; None if it can."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,24 +132,24 @@ class RegistryReply:
 
     request_id: str
     registrations: tuple[RegistrationView, ...]
-    """Sorted by service, host and port."""
+    """The registrations, sorted by service, host and port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class XdsClientsRequest(Crossing):
+class XdsClientsRequest(WireMessage):
     """From any program with the cookie: list the clients of this host's xDS control plane."""
 
     request_id: str
     about: tuple[str, ...] = ()
-    """Only clients that follow one of these services, or a service at one of these addresses; none: all clients."""
+    """The services, or addresses of services, whose clients are wanted; empty: all clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class XdsClientsReply(Crossing):
+class XdsClientsReply(WireMessage):
     """The answer to one XdsClientsRequest. A balancer itself sends it, if there is one."""
 
     request_id: str
     clients: tuple[XdsClientView, ...]
-    """Those with a rejection come first, then those that have connected last."""
+    """The clients: first those with a rejection, then those that have connected most recently."""
     left_out: int = 0
-    """How many more there are. They did not fit into a message."""
+    """The number of further clients, which did not fit into the message."""

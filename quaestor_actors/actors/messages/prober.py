@@ -8,7 +8,7 @@ from pathlib import Path
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.agent import AgentPlan
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeSpec
@@ -17,36 +17,36 @@ from quaestor_actors.core.process_id import ProcessId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbePlan:
-    """How to check a member."""
+    """The settings of a member's health check."""
 
     probe: ProbeSpec
     interval_s: float
     timeout_s: float
     host_name: str
     service_names: tuple[str, ...]
-    """Each of these services must serve; none: the server as a whole must serve."""
+    """The services that must all serve; empty: the server as a whole must serve."""
     use_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
-    """In effect with `use_tls`."""
+    """The client's TLS settings, which apply with `use_tls`."""
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
-    """Added to the environment of a command that is run as a probe."""
+    """The variables that are added to the environment of a command that is run as a probe."""
     working_directory: str | None = None
     links: tuple[tuple[str, str], ...] = ()
-    """As in `LaunchSpec`: a command that checks a member is of the same release."""
+    """The links as in `LaunchSpec`, so that a command that checks a member is of the same release."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartProber:
     """From the root: begin, without any members to watch."""
 
-    identity: Identity
+    identity: ActorIdentity
     directory: Path
-    """The folder in which the prober counts health checks."""
+    """The directory in which the prober counts health checks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ProberAt:
-    """From the root to a supervisor: the prober is ready. Have it watch your members."""
+class ProberAvailable:
+    """From the root to a supervisor: the prober is ready. Ask it to watch your members."""
 
     prober: ActorAddress
     incarnation: int
@@ -61,7 +61,7 @@ class WatchMember:
     port: int
     plan: ProbePlan
     process: ProcessId | None = None
-    """The port is shared: only this process counts."""
+    """The only process whose answers count, if the port is shared; else None."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,16 +112,16 @@ class MemberIdle:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HealthNews:
+class HealthUpdate:
     """To a supervisor: every change since the last message, in order."""
 
-    prober: int
+    prober_incarnation: int
     """The prober's incarnation."""
     changes: tuple[MemberHealthChanged, ...] = ()
-    idle: tuple[MemberIdle, ...] = ()
+    idle_members: tuple[MemberIdle, ...] = ()
 
 
-def probe_plan_of(plan: AgentPlan) -> ProbePlan:
+def build_probe_plan(plan: AgentPlan) -> ProbePlan:
     """Return how the prober checks the members of an agent."""
     return ProbePlan(
         probe=plan.spec.probe,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EventsRequest(Crossing):
+class EventsRequest(WireMessage):
     """From any program with the cookie, to a root: return the newest events."""
 
     request_id: str
     selectors: tuple[str, ...]
-    """Members, agents or actors of this host; none: all of them."""
+    """The members, agents or actors of this host whose events are wanted; empty: all of them."""
     since: float = 0.0
-    """Leave out earlier events. In seconds since the epoch."""
+    """The time of the earliest event to return, in seconds since the epoch."""
     until: float | None = None
-    """Leave out later events."""
+    """The time of the latest event to return; None: no limit."""
     count: int | None = None
     """The largest number of events; None: as many as fit."""
     asked_at: float | None = None
@@ -31,37 +31,37 @@ class EventsRequest(Crossing):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EventsReply(Crossing):
+class EventsReply(WireMessage):
     """The answer to one EventsRequest."""
 
     request_id: str
     events: tuple[Event, ...]
-    """The oldest first."""
+    """The events, the oldest first."""
     is_cut: bool
-    """There may be older matching events that did not fit."""
+    """Whether there may be older matching events that did not fit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OutputRequest(Crossing):
+class OutputRequest(WireMessage):
     """From any program with the cookie, to a root: return the last output of members, or all since a position."""
 
     request_id: str
     selectors: tuple[str, ...]
-    """Members or agents of this host."""
+    """The members or agents of this host whose output is wanted."""
     count: int | None = None
     """The largest number of lines of each member; None: as many as fit."""
     positions: tuple[tuple[str, OutputPosition], ...] = ()
     """Members with the positions after which their output starts."""
     since: float | None = None
-    """Leave out earlier lines. By the clock of `asked_at`, like all times here."""
+    """The time of the earliest line to return. Like all times here, it follows the clock of `asked_at`."""
     until: float | None = None
-    """Leave out later lines."""
+    """The time of the latest line to return; None: no limit."""
     asked_at: float | None = None
-    """As in `EventsRequest`."""
+    """The wall clock of the machine that asks, as in `EventsRequest`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberOutput(Crossing):
+class MemberOutput(WireMessage):
     """The output of one member."""
 
     member: str
@@ -69,13 +69,13 @@ class MemberOutput(Crossing):
     lines: tuple[bytes, ...]
     position: OutputPosition
     is_cut: bool = False
-    """There are earlier matching lines that did not fit."""
+    """Whether there are earlier matching lines that did not fit."""
     times: tuple[float | None, ...] = ()
     """When each line was written, in seconds since the epoch by the clock of the machine that asks; None: not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OutputReply(Crossing):
+class OutputReply(WireMessage):
     """The answer to one OutputRequest."""
 
     request_id: str

@@ -9,7 +9,7 @@ from types import MappingProxyType
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.core.etcd.space import SpaceRules
 from quaestor_actors.core.location import ClientTls, Location, Registration
@@ -23,50 +23,50 @@ STATIC_OWNER = "static"
 class StartRegistry:
     """From the root: begin, and wait for the registrations of all these owners before informing followers."""
 
-    identity: Identity
-    awaited: frozenset[str]
-    static: tuple[Registration, ...] = ()
-    """Services that run outside of the cluster. With a store, they count only until it has answered."""
+    identity: ActorIdentity
+    awaited_owners: frozenset[str]
+    static_registrations: tuple[Registration, ...] = ()
+    """The services that run outside of the cluster. With a store, they count only until it has answered."""
     stores: tuple[StoreSpec, ...] = ()
-    """Stores that other machines share; the registry uses the first one that answers. None: it uses its own memory."""
+    """The stores that other machines share. The registry uses the first that answers; if empty, its own memory."""
     tls: Mapping[str, ClientTls] = field(default_factory=lambda: MappingProxyType({}))
     """TLS settings for services on other machines, by service name."""
     directory: Path
-    """The folder in which the lease is written down."""
+    """The directory in which the lease is saved."""
     other_hosts: tuple[HostSpec, ...] = ()
     space_rules: SpaceRules = field(default_factory=SpaceRules)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Announce:
+class AnnounceRegistrations:
     """From an owner: these are all of its registrations."""
 
     owner: str
-    introduction: int
-    """The number from `RegistryAt`. The last message of a dead owner may come after the first of its successor."""
+    epoch: int
+    """The epoch from `RegistryAvailable`. The last message of a dead owner may follow the first of its successor."""
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Register:
+class RegisterLocations:
     """From an owner: these locations serve now."""
 
     owner: str
-    introduction: int
+    epoch: int
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deregister:
+class DeregisterLocations:
     """From an owner: these locations no longer serve."""
 
     owner: str
-    introduction: int
+    epoch: int
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Follow:
+class FollowRegistry:
     """From the root: send this actor all registrations, and every change."""
 
     follower: ActorAddress
@@ -84,12 +84,12 @@ class ListRegistrations:
 class RegistryChanged:
     """To a follower: registrations to add, replace or remove."""
 
-    whole: bool
-    """`added` is complete, and replaces everything that the follower had."""
+    is_snapshot: bool
+    """Whether `added` is complete, and replaces everything that the follower had."""
     added: tuple[Registration, ...]
     removed: tuple[Location, ...] = ()
-    more: bool = False
-    """The rest of the same change follows. Apply the change when it is complete."""
+    has_more_parts: bool = False
+    """Whether more parts of the same change follow. The follower applies the change when it is complete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

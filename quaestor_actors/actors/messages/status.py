@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 
 # Only for an annotation: a command starts faster without it.
 if TYPE_CHECKING:
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StatusRequest(Crossing):
+class StatusRequest(WireMessage):
     """From any program with the cookie: return the state of the tree."""
 
     request_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StatusReply(Crossing):
+class StatusReply(WireMessage):
     """The answer to one StatusRequest."""
 
     request_id: str
@@ -32,4 +32,4 @@ class FollowTree:
     """From a child to the root: answer with a `StatusReply`, and then send each `Changed` and `ClusterEnding`."""
 
     name: str
-    """Of the child."""
+    """The name of the child that wants to follow the tree."""

@@ -9,8 +9,8 @@ from thespian.actors import ActorAddress
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
-    """Which actor this is; part of the first message that an actor gets."""
+class ActorIdentity:
+    """The identity of an actor. It is part of the first message that the actor gets."""
 
     cluster: str
     name: str
@@ -19,10 +19,10 @@ class Identity:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ready:
+class ActorReady:
     """To the parent: this actor works."""
 
-    identity: Identity
+    identity: ActorIdentity
     pid: int
 
 
@@ -31,36 +31,36 @@ class PortReported:
     """To the parent: whether this actor can listen on its port."""
 
     name: str
-    """Of the actor."""
+    """The name of the actor."""
     address: str
-    """The URL at which it answers."""
-    trouble: str
-    """Why it cannot listen; empty if it can."""
+    """The URL at which the actor answers."""
+    error: str
+    """The reason why the actor cannot listen; empty if it can."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Crashed:
+class ActorCrashed:
     """To the parent: an unexpected exception ends this actor."""
 
-    identity: Identity
+    identity: ActorIdentity
     reason: str
-    """One line for people."""
+    """A readable one-line description of the exception."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stop:
-    """From the parent: stop everything that you keep, then answer with Stopped."""
+class StopActor:
+    """From the parent: stop everything that you supervise, then answer with `ActorStopped`."""
 
     force: bool = False
-    leaving: bool = False
-    """The actor will not be started again: it also ends the processes that would outlive the cluster."""
+    is_leaving: bool = False
+    """Whether the actor will not be started again. It then also ends processes that would outlive the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stopped:
-    """To the parent: everything that this actor kept has stopped; its own process ends now."""
+class ActorStopped:
+    """To the parent: everything that this actor supervised has stopped; its own process ends now."""
 
-    identity: Identity
+    identity: ActorIdentity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,20 +71,20 @@ class SetLogLevel:
 
 
 @dataclass(frozen=True, slots=True)
-class AskWhetherItWorks:
-    """From the parent: answer with Works."""
+class LivenessCheck:
+    """From the parent: answer with `LivenessReply` to show that you still handle messages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Works:
+class LivenessReply:
     """To the parent: this actor handles its messages."""
 
-    identity: Identity
+    identity: ActorIdentity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Several:
-    """Messages that travel together. The receiver handles them one after the other."""
+class MessageBatch:
+    """A batch of messages that travel together. The receiver handles them one after the other."""
 
     messages: tuple[Any, ...]
 
@@ -105,20 +105,20 @@ class CarriedAddress:
 class StartCarrier:
     """From the parent: begin, without any actors."""
 
-    identity: Identity
+    identity: ActorIdentity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Carry:
+class CreateCarriedActor:
     """From the parent: create an actor in your process, and give it its first message."""
 
-    identity: Identity
+    identity: ActorIdentity
     actor_class: type[Any]
     first_message: Any
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ToCarried:
+class CarriedActorMessage:
     """To a carrier: a message for one of its actors. It is dropped if that actor has ended."""
 
     name: str
@@ -126,7 +126,7 @@ class ToCarried:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Discard:
+class DiscardCarriedActor:
     """From the parent: end an actor without its help."""
 
     name: str
@@ -134,7 +134,7 @@ class Discard:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CarriedEnded:
+class CarriedActorEnded:
     """To the parent: a carried actor has ended."""
 
-    identity: Identity
+    identity: ActorIdentity

@@ -10,15 +10,15 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.actor import LARGEST_MESSAGE
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import MessageError
 
 # Only for annotations: a program that asks an actor starts faster without them.
 if TYPE_CHECKING:
     from thespian.actors import ActorAddress
 
-    from quaestor_actors.actors.messages.supervision import Identity
-    from quaestor_actors.core.hosts.finding import ActorStanding
+    from quaestor_actors.actors.messages.supervision import ActorIdentity
+    from quaestor_actors.core.hosts.finding import ActorAvailability
     from quaestor_actors.core.spec import ActorSpec
 
 
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 class StartUserActor:
     """From the root: run this user actor."""
 
-    identity: Identity
+    identity: ActorIdentity
     spec: ActorSpec
     name: str
-    """The name by which others find it: with its host, if there are several."""
+    """The name by which others find the actor: with its host, if there are several."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,12 +38,12 @@ class FindActor:
 
     request_id: str
     name: str
-    """`Thermometer@a3`, or without a host."""
+    """The actor's name, with a host as in `Thermometer@a3`, or without one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FindElsewhere:
-    """From a root, to its actor for the other hosts: find an actor that does not run on this host."""
+class FindActorOnOtherHosts:
+    """From a root to its hosts actor: find an actor that does not run on this host."""
 
     request_id: str
     name: str
@@ -52,44 +52,44 @@ class FindElsewhere:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FindHere(Crossing):
+class FindActorOnThisHost(WireMessage):
     """From another host, to a root: find this actor on this host only."""
 
     request_id: str
     name: str
-    """Without a host."""
+    """The actor's name, without a host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Located(Crossing):
-    """The answer to one FindActor or FindHere."""
+class FindActorReply(WireMessage):
+    """The answer to one `FindActor` or `FindActorOnThisHost`."""
 
     request_id: str
     name: str
-    """With its host, if there are several."""
-    standing: ActorStanding
+    """The actor's name, with its host if there are several."""
+    standing: ActorAvailability
     address: ActorAddress | None = None
-    """None if the actor is not running."""
+    """The actor's address; None if it is not running."""
     incarnation: int = 0
-    """The present incarnation of the actor."""
+    """The current incarnation of the actor."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Letter(Crossing):
+class ActorEnvelope(WireMessage):
     """To a user actor: a message with its sender."""
 
     to: str
     payload: bytes = field(repr=False)
     sender: str = ""
-    """The name of an actor; empty: a program outside of the tree."""
+    """The name of the sending actor; empty: a program outside of the tree."""
     request_id: str = ""
-    """Set if a program waits for an answer."""
+    """The id of the request if a program waits for an answer; else empty."""
     is_told: bool = False
-    """The program waits only for the confirmation that the actor has the message, not for an answer of the actor."""
+    """Whether the program waits only for the confirmation that the actor has the message, not for an answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer(Crossing):
+class ActorAnswer(WireMessage):
     """To a program that waits: the answer of the actor, or its confirmation."""
 
     request_id: str
@@ -97,16 +97,16 @@ class Answer(Crossing):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Refused(Crossing):
+class ActorMessageRefused(WireMessage):
     """To a program that waits: the actor has failed to handle the message."""
 
     request_id: str
     reason: str
     is_untouched: bool = False
-    """The actor has not begun to handle the message, so it can be sent again to the next incarnation."""
+    """Whether the actor has not begun to handle the message, so it can be sent to the next incarnation."""
 
 
-def packed(message: Any) -> bytes:
+def pack_message(message: Any) -> bytes:
     """Return a message as bytes.
 
     Raises:
@@ -121,7 +121,7 @@ def packed(message: Any) -> bytes:
     return payload
 
 
-def unpacked(payload: bytes) -> Any:
+def unpack_message(payload: bytes) -> Any:
     """Return the message from the bytes of a sealed frame.
 
     Raises:

@@ -9,47 +9,47 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.crossing import Crossing
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.wire_message import WireMessage
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
-    from quaestor_actors.core.job.record import Run
-    from quaestor_actors.core.member.state import Member
-    from quaestor_actors.core.tree.child_actors import Child
+    from quaestor_actors.core.job.record import JobRun
+    from quaestor_actors.core.member.state import SupervisedMember
+    from quaestor_actors.core.tree.child_actors import ChildActor
 
 UNKNOWN = "unknown"
 """The state of a member whose host or supervisor does not answer."""
 EJECTED = "ejected"
-"""What people see of a member that serves, but gets few calls because it fails too many."""
+"""The displayed state of a member that serves, but gets few calls because it fails too many."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobView(Crossing):
+class JobView(WireMessage):
     """The schedule and the last runs of a job."""
 
     schedule: str | None
-    """None: it runs only when an operator asks."""
+    """The job's schedule; None: it runs only when an operator asks."""
     time_zone: str
     next_at: float | None
     """The next time of its schedule; None: there is none, or it is paused."""
     paused: bool = False
     is_due: bool = False
-    """A run waits for its start."""
-    runs: tuple[Run, ...] = ()
-    """The last ones, the oldest first."""
-    verdict: Run | None = None
+    """Whether a run waits for its start."""
+    runs: tuple[JobRun, ...] = ()
+    """The last runs, the oldest first."""
+    verdict: JobRun | None = None
     """The last run that has succeeded or failed, or was missed."""
     succeeded_at: float | None = None
     totals: tuple[tuple[str, int], ...] = ()
     """The number of all runs, by their outcome."""
     awaits_record: bool = False
-    """Its file does not answer, so its runs are not known."""
+    """Whether the job's file does not answer, so that its runs are not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberView(Crossing):
-    """One member."""
+class MemberView(WireMessage):
+    """The status of one member."""
 
     member: str
     state: str
@@ -61,59 +61,66 @@ class MemberView(Crossing):
     restarts: int
     incarnation: int
     failures: int = 0
-    """Unexpected ends in a row. They set the back-off."""
+    """The number of unexpected ends in a row. It determines the backoff."""
     failed_starts: int = 0
-    """Starts in a row after which the member never served. There is a limit to them."""
+    """The number of starts in a row after which the member never served. There is a limit to it."""
     failed_checks: int = 0
-    """Failed health checks in a row."""
+    """The number of failed health checks in a row."""
     check: str = ""
-    """The result of the last health check of the present process."""
+    """The result of the last health check of the current process."""
     deadline: float | None = None
-    """When the supervisor acts on the present state if nothing else happens; None: it has no deadline."""
+    """The time at which the supervisor acts on the current state if nothing else happens; None: no deadline."""
     recycle_at: float | None = None
-    """When the present process is old enough to be replaced."""
+    """The time at which the current process is old enough to be replaced."""
     due: str | None = None
-    """Why the present process will be replaced as soon as it is idle."""
+    """The reason why the current process will be replaced as soon as it is idle."""
     drained: str | None = None
     """Why the balancer does not offer the member; None: it is not drained."""
     awaits_idle: bool = False
-    """The member is drained, and requests from before may still be running."""
+    """Whether the member is drained, and earlier requests may still be running."""
     completed: bool = False
-    """Its last process ended normally and needs no restart: its job is done."""
+    """Whether the member's last process ended normally and needs no restart: its work is done."""
     failed_at: float | None = None
-    """When a process of it last ended unexpectedly, or could not be started; None: never, or not known."""
+    """When a process of the member last ended unexpectedly, or could not be started; None: never, or not known."""
     last_failure: str = ""
-    """Why that was."""
+    """The reason of the failure at `failed_at`."""
     failing_since: float | None = None
-    """When the first of the `failures` in a row was; None: there is none, or not known."""
+    """The time of the first of the `failures` in a row; None: there is none, or not known."""
     beside: str = ""
-    """The second process that it has while one takes the place of the other, for people; empty: it has none."""
+    """A description of the member's second process while one replaces the other; empty: it has none."""
     is_changed: bool = False
-    """It runs with the configuration that is on trial."""
+    """Whether the member runs with the configuration that is on trial."""
     job: JobView | None = None
-    """None: it is no job. A job is `serving` while it runs, and else `stopped`; `completed` unless it is paused."""
+    """The view of the job; None for a service.
+
+    A job is `serving` while it runs, and else `stopped`. It is `completed` unless it is paused.
+    """
     error_rate: float | None = None
-    """This and the next two are as in `LoadView`. No supervisor knows them: `add_errors` takes them from there."""
+    """The failed part of the member's recent calls.
+
+    This field, `ejected_at` and `ejection` are as in `LoadView`. No supervisor knows them: `add_error_rates` copies
+    them from there.
+    """
     ejected_at: float | None = None
     ejection: str = ""
 
     @property
-    def shown_state(self) -> str:
-        """The state for people: a job does not serve, and it is not stopped between its runs."""
+    def display_state(self) -> str:
+        """The state to display: a job does not serve, and it is not stopped between its runs."""
         if self.job is None:
             return self.state if self.ejected_at is None else EJECTED
         at_rest = "paused" if self.job.paused else "idle"
         return {"starting": "running", "serving": "running", "stopped": at_rest}.get(self.state, self.state)
 
     @property
-    def shown_since(self) -> float:
-        """When the state for people began."""
+    def display_since(self) -> float:
+        """The time at which the displayed state began."""
         return self.since if self.ejected_at is None else self.ejected_at
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ActorView(Crossing):
-    """One actor."""
+class ActorView(WireMessage):
+    """The status of one actor."""
 
     name: str
     parent: str | None
@@ -125,8 +132,8 @@ class ActorView(Crossing):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgentView(Crossing):
-    """One agent."""
+class AgentView(WireMessage):
+    """The status of one agent."""
 
     agent: str
     phase: str
@@ -135,10 +142,10 @@ class AgentView(Crossing):
     startup_retries: int | None = None
     """How many starts of a member may fail in a row before the agent gives the member up."""
     restart_limit: int | None = None
-    """The agent gives up after more restarts of members than this within `restart_period_s`; None: never."""
+    """The number of member restarts within `restart_period_s` above which the agent gives up; None: never."""
     restart_period_s: float | None = None
     recent_restarts: tuple[float, ...] = ()
-    """The recent restarts of members, if there is a limit."""
+    """The times of the recent restarts of members, if there is a limit."""
     to_replace: tuple[str, ...] = ()
     """Members that a rolling restart or a changed configuration has still to replace."""
     aborted: str = ""
@@ -146,100 +153,100 @@ class AgentView(Crossing):
     rolling_restarts: int = 0
     """How many rolling restarts there have been."""
     affected: int = 0
-    """How many members the configuration on trial changes."""
+    """The number of members that the configuration on trial changes."""
     changed: int = 0
-    """How many of them run with it."""
+    """The number of affected members that already run with the configuration on trial."""
     settles_at: float | None = None
-    """When the first member will have served with it for long enough; None: it has, or does not serve yet."""
+    """When the first changed member will have served for long enough; None: it has, or does not serve yet."""
     is_one_off: bool = False
-    """Others wait until it has completed."""
+    """Whether the agent is a one-off step: others wait until it has completed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationView:
-    """News about a service: where the balancer offers it, or an xDS client that rejects what it gets about it."""
+    """An update about a service: where the balancer offers it, or that an xDS client rejects its resources."""
 
     service: str
     address: str
-    """Of the location; of a client `client HOST:PORT`."""
+    """The address of the location, or `client HOST:PORT` for a client."""
     state: str
     """`offered`, `withheld`, `ejected`, `restored` or `rejected`."""
     detail: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadView(Crossing):
+class LoadView(WireMessage):
     """How busy a location is, and how many calls it fails, according to the balancer."""
 
     service: str
     address: str
     standing: str
-    """`pending`, `offered` or `withheld`."""
+    """The status of the location: `pending`, `offered` or `withheld`."""
     load: float | None
     """The load by which the balancer ranks it: 0 is idle, 1 is full; None: the balancer does not offer it."""
     scope: str = ""
     reason: str = ""
-    """Why it has this standing."""
+    """The reason for the location's status."""
     requests: int | None = None
-    """Those that run now, by its last report; None: there is no report."""
+    """The number of running requests in the location's last report; None: there is no report."""
     capacity: int | None = None
     started_requests: int | None = None
-    """Since its start; None: it does not count them."""
+    """The number of requests since the server's start; None: it does not count them."""
     weight: float | None = None
-    """Its part of the calls, compared with the other locations; None: the balancer does not offer it."""
+    """The location's part of the calls, compared with the others; None: the balancer does not offer it."""
     counts_failures: bool = False
-    """The server itself reports its errors; otherwise its clients do."""
+    """Whether the server itself reports its errors; otherwise its clients do."""
     calls: tuple[tuple[str, int, int], ...] = ()
     """For each balancer that has counted calls: its host or nothing, the ended calls, and the failed ones."""
     error_rate: float | None = None
-    """The failed part of its recent calls, from 0 to 1; None: none is known."""
+    """The failed part of the location's recent calls, from 0 to 1; None: not known."""
     recent_calls: int = 0
-    """How many calls are behind that rate."""
+    """The number of calls on which `error_rate` is based."""
     ejected_at: float | None = None
-    """Since when it gets fewer calls because of its errors; None: it does not."""
+    """The time since which the location gets fewer calls because of its errors; None: it is not ejected."""
     ejection: str = ""
-    """Why it does."""
+    """The reason why the location is ejected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RejectionView(Crossing):
+class RejectionView(WireMessage):
     """A resource of the xDS control plane that a client rejects."""
 
     kind: str
-    """`listener`, `cluster` or `endpoints`."""
+    """The kind of the resource: `listener`, `cluster` or `endpoints`."""
     resource: str
-    """Its name, which is that of the service; empty: the client has not said which one."""
+    """The name of the resource, which is that of the service; empty: the client has not said which one."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class XdsClientView(Crossing):
+class XdsClientView(WireMessage):
     """A client of the xDS control plane. Its texts are printable, and cut where they are long."""
 
     address: str
-    """From which it has connected."""
+    """The address from which the client has connected."""
     node_id: str
     cluster: str
-    """The client's own, as its bootstrap names it."""
+    """The client's own cluster name, from its bootstrap."""
     user_agent: str
     user_agent_version: str
     connected_s: float
     services: tuple[str, ...]
-    """The services that it follows; `*`: all."""
+    """The services that the client follows; `*`: all."""
     unserved: tuple[str, ...]
-    """Those of which there is no location that clients get."""
+    """The followed services that have no location that clients get."""
     is_current: bool
-    """It has accepted the newest version of everything."""
+    """Whether the client has accepted the newest version of every resource."""
     rejections: tuple[RejectionView, ...]
-    """Those that last."""
+    """The client's rejections that still apply."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegistryView(Crossing):
-    """The registry."""
+class RegistryView(WireMessage):
+    """The status of the registry."""
 
     store: str
-    """`memory`, or `etcd at HOST:PORT`."""
+    """The name of the store: `memory`, or `etcd at HOST:PORT`."""
     state: str
     """The connection to the store: `connecting`, `fallback`, `following` or `degraded`."""
     since: float
@@ -248,29 +255,32 @@ class RegistryView(Crossing):
     locations: int
     """How many locations the registry sends to balancers."""
     registered: int
-    """How many of them serve in this cluster."""
+    """The number of these locations that serve in this cluster."""
     size_bytes: int | None = None
-    """This and the next three are the `Space` of etcd's fullest server, as last seen; None: it is unknown."""
+    """The database size of etcd's fullest server, as last seen; None: unknown.
+
+    This field and the next three are those of `Space`.
+    """
     used_bytes: int | None = None
     quota_bytes: int | None = None
     has_alarm: bool = False
     space_warning: str = ""
-    """With its remedy; empty: there is enough space."""
+    """A warning that etcd is short of space, with its remedy; empty: there is enough space."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PlaceView(Crossing):
+class PlaceView(WireMessage):
     """The host of a floating member."""
 
     member: str
     host: str
-    """The host that should run it."""
+    """The host that should run the member."""
     claimed_by: str
-    """The host that may run it now; empty while it moves from one host to another."""
+    """The host that may run the member now; empty while it moves from one host to another."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CoordinationView(Crossing):
+class CoordinationView(WireMessage):
     """The coordinator and the floating members of hosts that share a store, as one of them knows them."""
 
     host: str
@@ -281,7 +291,7 @@ class CoordinationView(Crossing):
     """The hosts that are present according to the store."""
     places: tuple[PlaceView, ...]
     since: float
-    """When `trouble` began or ended."""
+    """The time at which the store's error (`trouble`) began or ended."""
     trouble: str
     """Why the store cannot be used; empty if it can. Floating members on this host end with the host's lease."""
     unlisted: tuple[str, ...] = ()
@@ -302,35 +312,35 @@ class RegistrationView:
     owner: str
     """Who registered it: `CLUSTER on HOST, pid PID`, an agent of this cluster, or why it is not known."""
     lease_left_s: float | None
-    """None: the registration has no lease, and stays until it is deleted by hand."""
+    """The seconds until the lease ends; None: the registration has no lease, and stays until it is deleted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationView(Crossing):
+class ConfigurationView(WireMessage):
     """The last configuration of a host, and how it has turned out."""
 
     number: int
-    """Its number in the history."""
+    """The number of the configuration in the history."""
     result: str
-    """As in `core.changes.history`."""
+    """The result of the configuration, as in `core.changes.history`."""
     reason: str
     at: float
-    """When it came."""
+    """The time at which the configuration arrived."""
     by: str
     how: str
-    """The way in which it came, for people."""
+    """A description of how the configuration arrived."""
     former: int | None
-    """The last good one; None: there is none."""
+    """The number of the last good configuration; None: there is none."""
     canary: str = ""
-    """How many members of each changed agent have it, until an operator decides; empty: all get it."""
+    """How many members of each changed agent get the configuration until an operator decides; empty: all."""
     differs: str = ""
-    """Why the files are not in force, for people; empty: they are."""
+    """The readable reason why the files are not in force; empty: they are."""
     step: str = ""
-    """The step of the change that is under way, for people; empty: there is none."""
+    """A description of the step of the change that is under way; empty: there is none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TreeView(Crossing):
+class TreeView(WireMessage):
     """A whole cluster on one host."""
 
     cluster: str
@@ -339,7 +349,7 @@ class TreeView(Crossing):
     members: tuple[MemberView, ...]
     balancer_address: str | None
     registry: RegistryView | None = None
-    """None while the registry starts."""
+    """The status of the registry; None while it starts."""
     reloads: int = 0
     """How many configurations the root has received since its start."""
     configuration: str = ""
@@ -349,13 +359,13 @@ class TreeView(Crossing):
     version: str = ""
     """The version of quaestor; empty: not known."""
     coordination: CoordinationView | None = None
-    """None without a store that several hosts share, and while the coordinator starts."""
+    """The status of the coordination; None without a shared store, and while the coordinator starts."""
     change: ConfigurationView | None = None
-    """None: the cluster has no configuration files."""
+    """The last configuration and its result; None: the cluster has no configuration files."""
     xds_address: str | None = None
-    """Where the balancer serves xDS; None: it does not."""
+    """The address at which the balancer serves xDS; None: it does not."""
     api_url: str | None = None
-    """Where the HTTP API is; None: there is none."""
+    """The URL of the HTTP API; None: there is none."""
     to_add: tuple[str, ...] = ()
     """Members of the last configuration that are not there yet. Floating ones may run elsewhere, and are left out."""
     to_remove: tuple[str, ...] = ()
@@ -365,14 +375,14 @@ class TreeView(Crossing):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostView(Crossing):
+class HostView(WireMessage):
     """One of several hosts, as seen from the host that answers."""
 
     name: str
     address: str
-    """`host:port` of its actor system."""
+    """The `host:port` of the host's actor system."""
     state: str
-    """`here`, `awaited`, `joined` or `lost`."""
+    """The state of the host: `here`, `awaited`, `joined` or `lost`."""
     since: float
     reason: str
     tree: TreeView | None = None
@@ -380,11 +390,16 @@ class HostView(Crossing):
     tree_at: float | None = None
     """When the host sent `tree`."""
     is_current: bool = False
-    """The host has answered the present request."""
+    """Whether the host has answered the current request."""
 
 
-def of_member(
-    member: Member, *, host: str, epoch_of_zero: float, second: Member | None = None, is_changed: bool = False
+def build_member_view(
+    member: SupervisedMember,
+    *,
+    host: str,
+    epoch_of_zero: float,
+    successor: SupervisedMember | None = None,
+    is_changed: bool = False,
 ) -> MemberView:
     """Return the view of a member.
 
@@ -392,7 +407,7 @@ def of_member(
         member: the member.
         host: its host name.
         epoch_of_zero: the time at which the clock of its times was zero.
-        second: the process beside it; None: there is none.
+        successor: its second process; None: there is none.
         is_changed: whether it runs with the configuration that is on trial.
     """
     return MemberView(
@@ -418,28 +433,32 @@ def of_member(
         failed_at=None if member.failed_at is None else epoch_of_zero + member.failed_at,
         last_failure=member.cause,
         failing_since=None if member.failing_since is None else epoch_of_zero + member.failing_since,
-        beside="" if second is None else _of_second(member, second),
+        beside="" if successor is None else _describe_second_process(member, successor),
         is_changed=is_changed,
     )
 
 
-def as_unknown(member: MemberView, silent: str, *, since: float) -> MemberView:
-    """Return the last view of a member, about which `its supervisor` or `the prober` has not answered since a time."""
-    reason = f"{silent} does not answer; was {member.shown_state.replace('_', ' ')}"
+def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) -> MemberView:
+    """Return a member's last view with the state unknown, because `its supervisor` or `the prober` is silent."""
+    reason = f"{silent_actor} does not answer; was {member.display_state.replace('_', ' ')}"
     return replace(member, state=UNKNOWN, reason=reason, since=since, deadline=None, completed=False, beside="")
 
 
-def _of_second(member: Member, second: Member) -> str:
-    where = f"pid {second.pid}" if second.port in {None, member.port} else f"pid {second.pid}, port {second.port}"
-    where = f" ({where})" if second.pid is not None else ""
-    if second.incarnation == member.incarnation and second.fingerprint:
+def _describe_second_process(member: SupervisedMember, successor: SupervisedMember) -> str:
+    where = (
+        f"pid {successor.pid}"
+        if successor.port in {None, member.port}
+        else f"pid {successor.pid}, port {successor.port}"
+    )
+    where = f" ({where})" if successor.pid is not None else ""
+    if successor.incarnation == member.incarnation and successor.fingerprint:
         return "a changed health check is tried on it"
-    if second.incarnation < member.incarnation and not second.wanted:
-        return f"its previous process{where} is {second.state.value}"
-    return f"its successor{where} is {second.state.value}"
+    if successor.incarnation < member.incarnation and not successor.wanted:
+        return f"its previous process{where} is {successor.state.value}"
+    return f"its successor{where} is {successor.state.value}"
 
 
-def loads_of_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -> dict[str, float]:
+def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -> dict[str, float]:
     """Return the loads of a host's members by name. A server with several services is as busy as its busiest one."""
     highest: dict[str, float] = {}
     for each in loads:
@@ -449,20 +468,20 @@ def loads_of_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -
     return {name: highest[address] for name, address in addresses if address in highest}
 
 
-def add_errors(members: Iterable[MemberView], loads: Iterable[LoadView]) -> tuple[MemberView, ...]:
-    """Return the members of a host with their errors. A server with several services has those of its worst one."""
+def add_error_rates(members: Iterable[MemberView], loads: Iterable[LoadView]) -> tuple[MemberView, ...]:
+    """Return a host's members with their error rates. A server with several services has that of its worst one."""
     found: dict[str, list[LoadView]] = {}
     for each in loads:
         if each.error_rate is not None or each.ejected_at is not None:
             found.setdefault(each.address, []).append(each)
     return tuple(
-        _with_errors(each, found.get(join_address(each.host, each.port), [])) if found and each.port else each
+        _with_error_rate(each, found.get(join_address(each.host, each.port), [])) if found and each.port else each
         for each in members
     )
 
 
-def _with_errors(member: MemberView, locations: list[LoadView]) -> MemberView:
-    # The balancer may not have heard yet that the process has ended.
+def _with_error_rate(member: MemberView, locations: list[LoadView]) -> MemberView:
+    # The balancer may not know yet that the process has ended.
     if not locations or member.pid is None:
         return member
     worst = max(locations, key=lambda each: (each.ejected_at is not None, each.error_rate or 0.0))
@@ -473,12 +492,12 @@ def _with_errors(member: MemberView, locations: list[LoadView]) -> MemberView:
 
 
 def describe_error_rate(error_rate: float) -> str:
-    """Return an error rate for people: `0%`, `<0.1%`, `2.5%`, `100%`."""
+    """Return an error rate as text: `0%`, `<0.1%`, `2.5%`, `100%`."""
     percent = round(100 * error_rate, 1)
     return f"{percent:g}%" if percent or not error_rate else "<0.1%"
 
 
-def of_child(child: Child, *, parent: str, since: float) -> ActorView:
+def build_actor_view(child: ChildActor, *, parent: str, since: float) -> ActorView:
     """Return the view of a child actor."""
     return ActorView(
         name=child.spec.name,

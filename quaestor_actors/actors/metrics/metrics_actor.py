@@ -13,63 +13,63 @@ from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import listening
+from quaestor_actors.actors import port_listener
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.listening import Listening
 from quaestor_actors.actors.messages.hosts import HostsReply, HostsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.metrics import StartMetrics
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
-from quaestor_actors.actors.metrics.families import Build, Findings, families_of
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
+from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.metrics_server import MetricsServer, start_server, stop_server
-from quaestor_actors.adapters.machine.host_usage import host_usage
+from quaestor_actors.adapters.machine.host_usage import measure_host_usage
 from quaestor_actors.adapters.machine.mailbox import Mailbox
-from quaestor_actors.adapters.machine.package_version import package_version
+from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.adapters.members.session_usage import UsageTotals
-from quaestor_actors.adapters.records.tally import read_tally
+from quaestor_actors.adapters.records.counter_file import read_counters
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.metrics.exposition import CONTENT_TYPE, exposition
-from quaestor_actors.util.peers_directory import folder_of, has_socket
+from quaestor_actors.core.metrics.exposition import CONTENT_TYPE, render_metrics
+from quaestor_actors.util.peers_directory import find_peers_directory, has_socket
 
 if TYPE_CHECKING:
-    from quaestor_actors.adapters.peers.group_metrics import ShownGroups
+    from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient
 
 ANSWER_TIMEOUT_S = 3.0
-"""How long the root may take to return its state; usually it takes milliseconds."""
+"""The time in which the root must return its state; usually it takes milliseconds."""
 
-PATIENCE_S = 1.0
-"""How long a page waits for a balancer that hangs. Then it has no loads."""
+BALANCER_TIMEOUT_S = 1.0
+"""The time for which a metrics page waits for a hanging balancer. After that, the page has no loads."""
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
-    """From the server's thread: a client has requested the metrics."""
+class MetricsRequested:
+    """A message from the server's thread: a client has requested the metrics."""
 
 
 class MetricsActor(ProcessActor):
-    """Shell around `adapters.connections.metrics_server`."""
+    """The actor that runs `adapters.connections.metrics_server`."""
 
     _start_message: StartMetrics
     _server: MetricsServer
-    _listening: Listening
+    _port_listener: PortListener
 
     def __init__(self) -> None:
-        """Begin empty; StartMetrics brings the specification."""
+        """Create the actor without a server; StartMetrics brings the specification."""
         super().__init__()
-        self._mailbox: Mailbox[Asked | BaseException] = self.outside.make(Mailbox)
-        self._loop = self.outside.make(LoopThread, name="metrics", on_crash=self._mailbox.post)
-        self._page: asyncio.Future[str] | None = None
-        """The next answer, for which all present clients wait. Only the server's thread uses it."""
-        self._question = 0
-        """The number of the last question to the root."""
+        self._mailbox: Mailbox[MetricsRequested | BaseException] = self.env.make(Mailbox)
+        self._loop = self.env.make(LoopThread, name="metrics", on_crash=self._mailbox.post)
+        self._pending_page: asyncio.Future[str] | None = None
+        """The future of the next page, for which all current clients wait. Only the server's thread uses it."""
+        self._last_request_number = 0
+        """The number of the last request to the root."""
         self._answers: dict[type, Any] = {}
-        """The answers to it so far."""
+        """The answers to the last request so far, by message type."""
         self._usage = UsageTotals()
-        self._peers_folder = folder_of(os.environ)
-        self._shown_groups: ShownGroups | None = None
+        self._peers_directory = find_peers_directory(os.environ)
+        self._group_metrics: GroupMetricsClient | None = None
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root."""
@@ -77,67 +77,67 @@ class MetricsActor(ProcessActor):
             case StartMetrics():
                 self._start(message, sender)
             case StatusReply() | LoadsReply() | HostsReply():
-                self._take_answer(message)
-            case Stop():
+                self._handle_answer(message)
+            case StopActor():
                 stop_server(self._loop, self._server)
                 self._loop.stop()
-                self.send(self.parent, Stopped(identity=self.identity))
+                self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
         """Try to listen again, or publish what has been answered so far."""
-        if key == listening.WAKE_KEY:
-            self._listening.listen()
+        if key == port_listener.WAKE_KEY:
+            self._port_listener.listen()
         elif StatusReply in self._answers:
-            self._publish()
+            self._publish_page()
         else:
-            self.wake_at("publish", self.outside.clock() + PATIENCE_S)
+            self.wake_at("publish", self.env.clock() + BALANCER_TIMEOUT_S)
 
     def _start(self, message: StartMetrics, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._start_message = message
-        self._build = Build(version=package_version(), python=platform.python_version())
+        self._build_info = BuildInfo(version=get_package_version(), python=platform.python_version())
         self.watch(self._mailbox.fd, self._ask_root)
         self._loop.start()
         spec = message.spec
-        self._server = MetricsServer(host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._asked)
+        self._server = MetricsServer(host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._render_page)
         address = f"http://{join_address(spec.host, spec.port)}/metrics"
-        self._listening = Listening(self, lambda: start_server(self._loop, self._server), address)
-        self._listening.listen()
-        self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
+        self._port_listener = PortListener(self, lambda: start_server(self._loop, self._server), address)
+        self._port_listener.listen()
+        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    async def _asked(self) -> str:
+    async def _render_page(self) -> str:
         """On the server's thread: return the page, with the groups of services if there are any."""
-        return "".join(await asyncio.gather(self._tree_page(), self._groups()))
+        return "".join(await asyncio.gather(self._request_tree_metrics(), self._render_group_metrics()))
 
-    async def _groups(self) -> str:
-        if not has_socket(self._peers_folder):
+    async def _render_group_metrics(self) -> str:
+        if not has_socket(self._peers_directory):
             return ""
-        if self._shown_groups is None:
+        if self._group_metrics is None:
             # Imported only where a service has joined a group.
-            from quaestor_actors.adapters.peers.group_metrics import ShownGroups  # noqa: PLC0415
+            from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient  # noqa: PLC0415
 
-            self._shown_groups = ShownGroups(self._peers_folder)
-        return await self._shown_groups.page()
+            self._group_metrics = GroupMetricsClient(self._peers_directory)
+        return await self._group_metrics.fetch_metrics()
 
-    async def _tree_page(self) -> str:
-        """Have the actor ask the root, once for all clients that wait."""
-        if self._page is None:
-            self._page = asyncio.get_running_loop().create_future()
-            self._mailbox.post(Asked())
-        page = self._page
+    async def _request_tree_metrics(self) -> str:
+        """Return the metrics of the tree. The actor asks the root once for all clients that wait."""
+        if self._pending_page is None:
+            self._pending_page = asyncio.get_running_loop().create_future()
+            self._mailbox.post(MetricsRequested())
+        page = self._pending_page
         try:
             return await asyncio.wait_for(asyncio.shield(page), ANSWER_TIMEOUT_S)
         except TimeoutError:
             # The request or its answer is lost, so the next client sends a new request.
-            if self._page is page:
-                self._page = None
+            if self._pending_page is page:
+                self._pending_page = None
             raise
 
-    def _answer(self, text: str) -> None:
-        page, self._page = self._page, None
+    def _resolve_pending_page(self, text: str) -> None:
+        page, self._pending_page = self._pending_page, None
         if page is not None and not page.done():
             page.set_result(text)
 
@@ -145,47 +145,49 @@ class MetricsActor(ProcessActor):
         for item in self._mailbox.drain():
             if isinstance(item, BaseException):
                 raise item
-            self._question += 1
+            self._last_request_number += 1
             self._answers = {}
-            request_id = str(self._question)
+            request_id = str(self._last_request_number)
             self.send(self.parent, StatusRequest(request_id=request_id))
             self.send(self.parent, LoadsRequest(request_id=request_id))
             # The states of the hosts alone: each of them has metrics of its own.
             self.send(self.parent, HostsRequest(request_id=request_id, asks=()))
-            self.wake_at("publish", self.outside.clock() + PATIENCE_S)
+            self.wake_at("publish", self.env.clock() + BALANCER_TIMEOUT_S)
 
-    def _take_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
-        if answer.request_id != str(self._question):
+    def _handle_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
+        if answer.request_id != str(self._last_request_number):
             return
         self._answers[type(answer)] = answer
         if self._answers.keys() == {StatusReply, LoadsReply, HostsReply}:
-            self._publish()
+            self._publish_page()
 
-    def _publish(self) -> None:
+    def _publish_page(self) -> None:
         self.wake_at("publish", None)
-        text = self._text()
-        self._loop.post(lambda: self._answer(text))
+        text = self._render_tree_metrics()
+        self._loop.post(lambda: self._resolve_pending_page(text))
 
-    def _text(self) -> str:
+    def _render_tree_metrics(self) -> str:
         tree = self._answers[StatusReply].tree
         loads, hosts = self._answers.get(LoadsReply), self._answers.get(HostsReply)
-        found = Findings(
+        found = HostMeasurements(
             loads=() if loads is None else loads.loads,
             hosts=() if hosts is None else hosts.hosts,
             usage=self._usage.measure(each.pid for each in tree.members if each.pid is not None),
-            machine=host_usage(),
-            certificates=_validities(self._start_message.certificates),
+            machine=measure_host_usage(),
+            certificates=_read_certificate_validities(self._start_message.certificates),
         )
         directory = self._start_message.directory
-        families = families_of(tree, build=self._build, tally=lambda name: read_tally(directory / name), found=found)
-        return exposition(families)
+        families = build_metric_families(
+            tree, build=self._build_info, read_counters=lambda name: read_counters(directory / name), measurements=found
+        )
+        return render_metrics(families)
 
 
-def _validities(certificates: tuple[CertificateFiles, ...]) -> dict[str, tuple[float, float]]:
+def _read_certificate_validities(certificates: tuple[CertificateFiles, ...]) -> dict[str, tuple[float, float]]:
     if not certificates:
         return {}
-    # It takes memory that a cluster without TLS does not need.
-    from quaestor_actors.util.certificate_times import validity_of  # noqa: PLC0415
+    # Imported late, because it takes memory that a cluster without TLS does not need.
+    from quaestor_actors.util.certificate_times import read_validity  # noqa: PLC0415
 
-    found = ((chain, validity_of(chain, key)) for chain, key in certificates)
+    found = ((chain, read_validity(chain, key)) for chain, key in certificates)
     return {chain: (times[0].timestamp(), times[1].timestamp()) for chain, times in found if times is not None}

@@ -1,4 +1,4 @@
-"""The keeper actor: looks after the etcd that the cluster runs on this host, with `adapters.keeper`."""
+"""The keeper actor: manages the etcd that the cluster runs on this host, with `adapters.keeper`."""
 
 from __future__ import annotations
 
@@ -11,74 +11,77 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.messages.keeper import EtcdWaits, RestartEtcd, StartKeeper
-from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
+from quaestor_actors.actors.messages.keeper import EtcdWaitReported, RestartEtcd, StartKeeper
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
-from quaestor_actors.adapters.members.launching import account_of
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.adapters.members.launching import look_up_account
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.etcd.agent import read_flags
 from quaestor_actors.core.etcd.flags import has_cookie_tls
 from quaestor_actors.errors import SpawnError
 
-USER_PAUSE_S = 5.0
+USER_POLL_INTERVAL_S = 5.0
 
 
 class KeeperActor(ProcessActor):
-    """Shell around `EtcdCare`."""
+    """The actor that runs `EtcdMaintainer` on an event loop thread."""
 
     def __init__(self) -> None:
-        """Begin empty, until StartKeeper arrives."""
+        """Create the actor idle; StartKeeper brings the settings."""
         super().__init__()
-        self._mailbox: Mailbox[EtcdWaits | RestartEtcd | BaseException] = self.outside.make(Mailbox)
-        self._loop = self.outside.make(LoopThread, name="keeper", on_crash=self._mailbox.post)
+        self._mailbox: Mailbox[EtcdWaitReported | RestartEtcd | BaseException] = self.env.make(Mailbox)
+        self._loop = self.env.make(LoopThread, name="keeper", on_crash=self._mailbox.post)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root."""
         match message:
             case StartKeeper():
                 self.begin(message.identity, sender)
-                self.watch(self._mailbox.fd, self._pass_on)
+                self.watch(self._mailbox.fd, self._drain_mailbox)
                 self._loop.start()
-                self._loop.post(lambda: self._begin(message))
-                self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
-            case Stop():
+                self._loop.post(lambda: self._spawn_keeper(message))
+                self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+            case StopActor():
                 self._loop.stop()
-                self.send(self.parent, Stopped(identity=self.identity))
+                self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def _pass_on(self) -> None:
+    def _drain_mailbox(self) -> None:
         for item in self._mailbox.drain():
             if isinstance(item, BaseException):
                 raise item
             self.send(self.parent, item)
 
-    def _begin(self, message: StartKeeper) -> None:
-        self._loop.spawn(self._keep(message))
+    def _spawn_keeper(self, message: StartKeeper) -> None:
+        self._loop.spawn(self._run_keeper(message))
 
-    async def _keep(self, message: StartKeeper) -> None:
+    async def _run_keeper(self, message: StartKeeper) -> None:
         # Imported only in this process, because they take 4 MB.
-        from quaestor_actors.adapters.etcd.members import EtcdMembers  # noqa: PLC0415
-        from quaestor_actors.adapters.keeper.care import EtcdCare  # noqa: PLC0415
-        from quaestor_actors.adapters.keeper.cluster_etcd import read_kept_etcd, read_rules  # noqa: PLC0415
+        from quaestor_actors.adapters.etcd.members import EtcdAdminClient  # noqa: PLC0415
+        from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules  # noqa: PLC0415
         from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts  # noqa: PLC0415
-        from quaestor_actors.adapters.keeper.member_care import MemberCare  # noqa: PLC0415
+        from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer  # noqa: PLC0415
+        from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer  # noqa: PLC0415
 
         flags, spec = read_flags(message.agent), message.store
         directory = Path(message.agent.working_directory or ".")
-        kept, rules = read_kept_etcd(flags, directory=directory, owner=await _find_owner(message)), read_rules(flags)
+        kept, rules = (
+            parse_local_etcd(flags, directory=directory, owner=await _find_owner(message)),
+            parse_upkeep_rules(flags),
+        )
         own = replace(spec, endpoints=spec.endpoints[:1])
-        store = EtcdMembers(own, environ=os.environ, log=self.log.getChild("etcd"))
+        store = EtcdAdminClient(own, environ=os.environ, log=self.log.getChild("etcd"))
         others = ClusterHosts(kept, spec, rules, environ=os.environ, has_cookie=has_cookie_tls(flags))
-        care = EtcdCare(store, rules)
-        care.members = MemberCare(
+        care = EtcdMaintainer(store, rules)
+        care.members = MembershipMaintainer(
             kept,
             store,
             others,
             restart=lambda reason: self._mailbox.post(RestartEtcd(reason=reason)),
-            report=lambda reason: self._mailbox.post(EtcdWaits(reason=reason)),
+            report=lambda reason: self._mailbox.post(EtcdWaitReported(reason=reason)),
         )
         try:
             await care.run()
@@ -88,12 +91,12 @@ class KeeperActor(ProcessActor):
 
 
 async def _find_owner(message: StartKeeper) -> tuple[int, int] | None:
-    """Return the user and the group of etcd, as soon as they exist; None: it has those of this process."""
+    """Wait until etcd's user and group exist and return their ids, or None if they are this process's own."""
     while True:
         try:
-            account = account_of(launch_spec(message.agent, 1))
+            account = look_up_account(build_launch_spec(message.agent, 1))
         except SpawnError:
             # etcd does not start either, and its member shows why.
-            await asyncio.sleep(USER_PAUSE_S)
+            await asyncio.sleep(USER_POLL_INTERVAL_S)
         else:
-            return None if account is None or account.is_own else (account.uid, account.gid)
+            return None if account is None or account.is_current_user else (account.uid, account.gid)

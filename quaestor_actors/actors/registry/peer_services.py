@@ -1,7 +1,7 @@
-"""Brings the registry the services that members of groups on this machine have registered themselves.
+"""Supplies the registry with the services that members of groups on this machine have registered themselves.
 
-The peers daemon has them. The first such member starts it; until then, this looks for its socket once in a while, and
-imports nothing.
+The peers daemon holds these services. The first such member starts the daemon; until then, this module polls for its
+socket, and imports nothing.
 """
 
 from __future__ import annotations
@@ -12,114 +12,117 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.location import ClientTls, Location
-from quaestor_actors.util.peers_directory import folder_of, has_socket
+from quaestor_actors.util.peers_directory import find_peers_directory, has_socket
 
 if TYPE_CHECKING:
-    from quaestor_actors.adapters.peers.joined_services import JoinedService, JoinedServices
+    from quaestor_actors.adapters.peers.joined_services import GroupService, GroupServiceSubscription
 
-LOOK_S = 1.0
-"""The pause between two looks for the daemon's socket."""
+POLL_INTERVAL_S = 1.0
+"""The seconds between two polls for the daemon's socket."""
 
-HOLD_S = 10.0
-"""How long services stay registered after the daemon has ended: it may be restarted, and its members join again."""
+SERVICE_RETENTION_S = 10.0
+"""The time for which services stay registered after the daemon has ended, so that it can restart.
 
-LOOK = "look for the peers daemon"
-FORGET = "forget services of the previous peers daemon"
+Its members then join again.
+"""
+
+POLL_KEY = "look for the peers daemon"
+FORGET_KEY = "forget services of the previous peers daemon"
 
 
 class PeerServices:
     """The services of groups on this machine, for one registry."""
 
-    def __init__(self, owner: TreeActor, *, tls: Mapping[str, ClientTls], changed: Callable[[], None]) -> None:
-        """Begin without any; `look` begins to look for the daemon.
+    def __init__(self, owner: TreeActor, *, tls: Mapping[str, ClientTls], on_change: Callable[[], None]) -> None:
+        """Create the list empty; `poll_daemon` starts polling for the daemon.
 
         Args:
-            owner: the registry. It calls `wake` with the keys LOOK and FORGET.
+            owner: the registry. It calls `wake` with the keys POLL_KEY and FORGET_KEY.
             tls: how clients connect to services by TLS, by service name.
-            changed: called after each change of `services`.
+            on_change: called after each change of `services`.
         """
         self._owner = owner
         self._tls = tls
-        self._changed = changed
-        self._folder = folder_of(os.environ)
-        self._source: JoinedServices | None = None
-        self._listed: Mapping[Location, JoinedService] = {}
-        self._former: Mapping[Location, JoinedService] = {}
-        """Those of a daemon that has ended."""
-        self._trouble = ""
+        self._on_change = on_change
+        self._directory = find_peers_directory(os.environ)
+        self._connection: GroupServiceSubscription | None = None
+        self._current_services: Mapping[Location, GroupService] = {}
+        self._previous_services: Mapping[Location, GroupService] = {}
+        """The services of a daemon that has ended, by location."""
+        self._last_error = ""
 
     @property
-    def services(self) -> Mapping[Location, JoinedService]:
-        """The present services by location."""
-        return {**self._former, **self._listed}
+    def services(self) -> Mapping[Location, GroupService]:
+        """The current services by location."""
+        return {**self._previous_services, **self._current_services}
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is a daemon, which sends its list soon."""
-        return self._source is not None
+        """Whether there is a connection to a daemon, which sends its list soon."""
+        return self._connection is not None
 
     def wake(self, key: str) -> None:
-        """Handle a deadline."""
-        if key == LOOK:
-            self.look()
+        """Poll for the daemon again, or forget the services of a daemon that has ended."""
+        if key == POLL_KEY:
+            self.poll_daemon()
         else:
-            self._former = {}
-            self._changed()
+            self._previous_services = {}
+            self._on_change()
 
-    def look(self) -> None:
-        """Connect to the daemon if there is one; else look again later."""
-        if has_socket(self._folder):
+    def poll_daemon(self) -> None:
+        """Connect to the daemon if there is one; else poll again later."""
+        if has_socket(self._directory):
             self._connect()
-        if self._source is None:
-            self._owner.wake_at(LOOK, self._owner.outside.clock() + LOOK_S)
+        if self._connection is None:
+            self._owner.wake_at(POLL_KEY, self._owner.env.clock() + POLL_INTERVAL_S)
 
     def close(self) -> None:
         """Close the connection to the daemon, if there is one."""
-        if self._source is not None:
-            self._owner.unwatch(self._source.fd)
-            self._source.close()
-            self._source = None
+        if self._connection is not None:
+            self._owner.unwatch(self._connection.fd)
+            self._connection.close()
+            self._connection = None
 
     def _connect(self) -> None:
         # Imported only where a service has joined a group.
-        from quaestor_actors.adapters.peers.joined_services import JoinedServices  # noqa: PLC0415
+        from quaestor_actors.adapters.peers.joined_services import GroupServiceSubscription  # noqa: PLC0415
 
         try:
-            self._source = self._owner.outside.make(JoinedServices, self._folder, self._tls)
+            self._connection = self._owner.env.make(GroupServiceSubscription, self._directory, self._tls)
         except (FileNotFoundError, ConnectionRefusedError):
             # The daemon has just ended.
             return
         except OSError as error:
-            self._report(f"cannot connect to the peers daemon: {error}")
+            self._warn_once(f"cannot connect to the peers daemon: {error}")
             return
-        self._owner.watch(self._source.fd, self._read)
+        self._owner.watch(self._connection.fd, self._read_services)
 
-    def _read(self) -> None:
-        if self._source is None:
+    def _read_services(self) -> None:
+        if self._connection is None:
             raise RuntimeError("only a connection is watched")
         try:
-            found = self._source.read()
+            found = self._connection.read()
         except ConnectionError:
             self._disconnect()
         except ValueError as error:
-            self._report(f"cannot use the services of groups: {error}")
+            self._warn_once(f"cannot use the services of groups: {error}")
             self._disconnect()
         else:
-            self._trouble = ""
+            self._last_error = ""
             if found is not None:
-                self._listed = {each.registration.location: each for each in found}
-                self._changed()
+                self._current_services = {each.registration.location: each for each in found}
+                self._on_change()
 
     def _disconnect(self) -> None:
         self.close()
-        now = self._owner.outside.clock()
-        if self._listed:
-            self._former, self._listed = self.services, {}
-            self._owner.wake_at(FORGET, now + HOLD_S)
-        self._owner.wake_at(LOOK, now + LOOK_S)
+        now = self._owner.env.clock()
+        if self._current_services:
+            self._previous_services, self._current_services = self.services, {}
+            self._owner.wake_at(FORGET_KEY, now + SERVICE_RETENTION_S)
+        self._owner.wake_at(POLL_KEY, now + POLL_INTERVAL_S)
 
-    def _report(self, trouble: str) -> None:
-        """Write a warning, once."""
-        if trouble != self._trouble:
-            self._owner.log.warning("%s", trouble)
-            self._trouble = trouble
+    def _warn_once(self, problem: str) -> None:
+        """Log a warning, unless it equals the previous one."""
+        if problem != self._last_error:
+            self._owner.log.warning("%s", problem)
+            self._last_error = problem

@@ -3,8 +3,8 @@
 The agents send it their registrations. It writes them into the store, and sends its followers, the balancers, every
 change of these registrations and of those that other clusters have in the store.
 
-With etcd it has a process of its own, because a process that uses gRPC must not start members. Without etcd it runs
-beside the agents' supervisors, and saves 8 MB.
+With etcd it has a process of its own, because a process that uses gRPC must not start members. Without etcd it shares a
+process with the agents' supervisors, and saves 8 MB.
 """
 
 from __future__ import annotations
@@ -24,96 +24,96 @@ from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import RegistryReply
 from quaestor_actors.actors.messages.registry import (
     STATIC_OWNER,
-    Announce,
-    Deregister,
-    Follow,
+    AnnounceRegistrations,
+    DeregisterLocations,
+    FollowRegistry,
     ListRegistrations,
-    Register,
+    RegisterLocations,
     RegistryChanged,
     RegistryReported,
     StartRegistry,
 )
-from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import RegistrationView, RegistryView
-from quaestor_actors.actors.registry.peer_services import FORGET, LOOK, PeerServices
+from quaestor_actors.actors.registry.peer_services import FORGET_KEY, POLL_KEY, PeerServices
+from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
-from quaestor_actors.adapters.etcd.store_here import StoreHere
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
-from quaestor_actors.adapters.records.lease_file import LeaseFile, RememberedLease
-from quaestor_actors.adapters.records.takeovers import may_take_over
-from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage
+from quaestor_actors.adapters.records.lease_file import LeaseFile, SavedLease
+from quaestor_actors.adapters.records.takeovers import may_adopt_lease
+from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules, describe_shortage
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import local_registry, location_key, registrar, store_followers
-from quaestor_actors.core.registry.local_registry import Registry
-from quaestor_actors.core.registry.owner_record import Owner
-from quaestor_actors.core.registry.registrar import store_state
+from quaestor_actors.core.registry.local_registry import LocalRegistry
+from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.registry.registrar import classify_store_state
 from quaestor_actors.core.registry.registrar_state import (
     Event,
+    LogWarning,
     NotifyFollowers,
-    OwnChanged,
-    OwnComplete,
-    Registrar,
+    OwnRegistrationsChanged,
+    OwnRegistrationsComplete,
     RegistrarRules,
-    StoreState,
-    Warn,
+    RegistrarState,
+    StoreConnectionState,
 )
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import NO_LEASE
-from quaestor_actors.core.store_requests import ClockAdvanced, refresh_pause_s
+from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
 
 WAIT_FOR_OWNERS_S = 5.0
-"""How long the registry waits for the next owner to announce its registrations. Then it goes on without the others."""
+"""The time to wait for the next owner to announce its registrations, before continuing without the rest."""
 
 WAIT_FOR_EACH_OWNER_S = 0.05
-"""More time for each owner that is missing: hundreds of supervisors share the processors."""
+"""The additional waiting time for each missing owner: hundreds of supervisors share the CPUs."""
 
-NAMED_OWNERS = 3
-"""How many missing owners the log names."""
+MAX_LOGGED_OWNERS = 3
+"""The maximum number of missing owners that the log names."""
 
-LAST_WRITES_S = 1.0
-"""How long the registry waits for its last writes when it stops."""
+LAST_WRITES_TIMEOUT_S = 1.0
+"""The time for which the registry waits for its last writes when it stops."""
 
-REPORT_PAUSE_S = 0.5
-"""The shortest pause between reports to the root, unless the store's state changes."""
+MIN_REPORT_INTERVAL_S = 0.5
+"""The minimum interval between reports to the root, unless the store's state changes."""
 
 MEMORY_REFRESH_S = 5.0
-"""How often the lease in the actor's own memory is kept alive. That store cannot be lost, so it may be seldom."""
+"""The interval at which the lease of the in-memory store is renewed. That store cannot be lost, so it is long."""
 
-MAX_REGISTRATIONS = 2000
-"""The most registrations in one message, which keeps it well below the largest frame."""
+MAX_REGISTRATIONS_PER_MESSAGE = 2000
+"""The maximum number of registrations in one message, which keeps it well below the largest frame."""
 
 
 PEERS_OWNER = "groups of services"
 """The owner of services that members of groups have registered themselves."""
 
 
-class _AnyRegistry(TreeActor):
-    """The shell around `core.registry.local_registry` and `core.registry.registrar`."""
+class _RegistryActorBase(TreeActor):
+    """The base of both registry actors. It runs `core.registry.local_registry` and `core.registry.registrar`."""
 
     _peers: PeerServices
-    _store: StoreThread | StoreHere
+    _store: StoreThread | InlineStoreRunner
     _lease_file: LeaseFile | None
 
     def __init__(self) -> None:
-        """Begin empty, until StartRegistry arrives."""
+        """Create the actor with an empty registry; StartRegistry brings the settings."""
         super().__init__()
-        self._registry = Registry()
-        self._introductions: dict[str, int] = {}
-        self._own: dict[Location, Registration] = {}
-        self._registrar = Registrar()
+        self._registry = LocalRegistry()
+        self._owner_epochs: dict[str, int] = {}
+        self._own_registrations: dict[Location, Registration] = {}
+        self._registrar = RegistrarState()
         self._rules = RegistrarRules()
-        self._store_events: Mailbox[Event | Space | BaseException] = self.outside.make(Mailbox)
+        self._store_events: Mailbox[Event | DatabaseSpace | BaseException] = self.env.make(Mailbox)
         self._followers: list[ActorAddress] = []
         self._list_requests: list[ListRegistrations] = []
-        self._reported: RegistryView | None = None
+        self._reported_view: RegistryView | None = None
         self._has_save_failed = False
-        """Whether the lease could not be saved, which is in the log."""
-        self._report_is_due = False
+        """Whether the last attempt to save the lease has failed, so that the failure is logged only once."""
+        self._is_report_scheduled = False
         self._store_name = ""
-        self._space: Space | None = None
+        self._etcd_space: DatabaseSpace | None = None
         self._space_rules = SpaceRules()
-        self._stopping = False
+        self._is_stopping = False
         self._has_ended = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -121,26 +121,26 @@ class _AnyRegistry(TreeActor):
         match message:
             case StartRegistry():
                 self._start(message, sender)
-            case Announce() | Register() | Deregister() if self._is_out_of_date(message):
+            case AnnounceRegistrations() | RegisterLocations() | DeregisterLocations() if self._is_out_of_date(message):
                 self.log.info("ignoring a supervisor of %s that was replaced meanwhile", message.owner)
-            case Announce():
-                self._announced(message)
-            case Register():
+            case AnnounceRegistrations():
+                self._handle_announcement(message)
+            case RegisterLocations():
                 self._set_registry(local_registry.register(self._registry, message.owner, message.registrations))
-            case Deregister():
+            case DeregisterLocations():
                 self._set_registry(local_registry.deregister(self._registry, message.owner, message.registrations))
-            case Follow():
-                self._follow(message.follower)
+            case FollowRegistry():
+                self._add_follower(message.follower)
             case ListRegistrations():
                 self._list_requests.append(message)
-                self._answer_lists()
+                self._answer_list_requests()
             case OffersRequest():
-                now = self.outside.clock()
+                now = self.env.clock()
                 objections = (store_followers.find_objection(self._registrar, each, now) for each in message.questions)
                 self.send(sender, OffersReply(request_id=message.request_id, objections=tuple(objections)))
-            case Stop():
-                self._stopping = True
-                self.wake_at("last writes", self.outside.clock() + LAST_WRITES_S)
+            case StopActor():
+                self._is_stopping = True
+                self.wake_at("last writes", self.env.clock() + LAST_WRITES_TIMEOUT_S)
                 self._end_if_written()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
@@ -149,81 +149,83 @@ class _AnyRegistry(TreeActor):
         """Handle a deadline."""
         match key:
             case "registrar":
-                self._apply(ClockAdvanced())
+                self._apply_event(ClockAdvanced())
             case "owners":
-                missing = sorted(self._registry.awaited)
-                others = len(missing) - NAMED_OWNERS
+                missing = sorted(self._registry.awaited_owners)
+                others = len(missing) - MAX_LOGGED_OWNERS
                 self.log.warning(
                     "%s%s did not announce any registrations in time; continuing without them",
-                    ", ".join(missing[:NAMED_OWNERS]),
+                    ", ".join(missing[:MAX_LOGGED_OWNERS]),
                     f" and {others} more" if others > 0 else "",
                 )
                 self._set_registry(local_registry.give_up_waiting(self._registry))
             case "report":
-                self._report_is_due = False
-                self._report(force=True)
+                self._is_report_scheduled = False
+                self._report_status(force=True)
             case "last writes":
                 self._end()
-            case _ if key in {LOOK, FORGET}:
+            case _ if key in {POLL_KEY, FORGET_KEY}:
                 self._peers.wake(key)
             case _:
                 raise ValueError(f"there is no deadline {key}")
 
     def _start(self, message: StartRegistry, sender: ActorAddress) -> None:
         self.watch(self._store_events.fd, self._handle_store_events)
-        self._rules = _rules(message)
+        self._rules = _build_rules(message)
         self._lease_file = LeaseFile(message.directory) if message.stores else None
-        self._saved_lease: RememberedLease | None = None
-        self._registrar = self._restored_registrar(message.directory, fallback=message.static if message.stores else ())
-        self._store_name = _store_name(message.stores)
+        self._saved_lease: SavedLease | None = None
+        self._registrar = self._restore_registrar(
+            message.directory, fallback=message.static_registrations if message.stores else ()
+        )
+        self._store_name = _describe_stores(message.stores)
         self._other_hosts = {host.address: f"host {host.name}" for host in message.other_hosts}
         self._store = self._make_store(message)
         self._store.start()
         self._space_rules = message.space_rules
         if isinstance(self._store, StoreThread):
-            self._store.spawn(partial(self._follow_space, message.stores))
-        self._wait_for_owners(len(message.awaited))
-        self._peers = PeerServices(self, tls=message.tls, changed=self._peer_services_changed)
-        self._peers.look()
+            self._store.spawn(partial(self._monitor_etcd_space, message.stores))
+        self._wait_for_owners(len(message.awaited_owners))
+        self._peers = PeerServices(self, tls=message.tls, on_change=self._on_peer_services_changed)
+        self._peers.poll_daemon()
         others = {STATIC_OWNER, PEERS_OWNER} if self._peers.is_connected else {STATIC_OWNER}
-        self._registry = Registry(awaited=message.awaited | others)
-        static = () if message.stores else message.static
-        self._set_registry(local_registry.announce(self._registry, STATIC_OWNER, static))
-        self._apply(ClockAdvanced())
-        self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
+        self._registry = LocalRegistry(awaited_owners=message.awaited_owners | others)
+        static = () if message.stores else message.static_registrations
+        self._set_registry(local_registry.replace_registrations(self._registry, STATIC_OWNER, static))
+        self._apply_event(ClockAdvanced())
+        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    def _restored_registrar(self, directory: Path, fallback: tuple[Registration, ...]) -> Registrar:
+    def _restore_registrar(self, directory: Path, fallback: tuple[Registration, ...]) -> RegistrarState:
         remembered = self._lease_file.load() if self._lease_file else None
         lease = NO_LEASE if remembered is None else remembered.lease
-        goes_on = (
+        can_reuse_lease = (
             remembered is not None
             and remembered.ttl_s == self._rules.ttl_s
-            and may_take_over(directory / "registry.takeovers", now=self.outside.boot_clock(), ttl_s=remembered.ttl_s)
+            and may_adopt_lease(directory / "registry.takeovers", now=self.env.boot_clock(), ttl_s=remembered.ttl_s)
         )
-        return registrar.create(
-            now=self.outside.clock(),
+        return registrar.create_registrar(
+            now=self.env.clock(),
             fallback=fallback,
-            lease=lease if goes_on else NO_LEASE,
-            former=NO_LEASE if goes_on else lease,
+            lease=lease if can_reuse_lease else NO_LEASE,
+            previous_lease=NO_LEASE if can_reuse_lease else lease,
             kept_incarnations=None if remembered is None else remembered.kept_incarnations,
         )
 
-    def _make_store(self, message: StartRegistry) -> StoreThread | StoreHere:
+    def _make_store(self, message: StartRegistry) -> StoreThread | InlineStoreRunner:
         post = self._store_events.post
         if not message.stores:
-            memory = self.outside.make(MemoryStore)
-            return self.outside.make(StoreHere, memory, prefix=location_key.PREFIX, on_event=post, on_crash=post)
+            memory = self.env.make(MemoryStore)
+            return self.env.make(InlineStoreRunner, memory, prefix=location_key.PREFIX, on_event=post, on_crash=post)
         # Imported only where it is needed, because it takes 4 MB.
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
         # An etcd that answers later than the next request is due hangs, and the next endpoint is better.
-        patience_s = self._rules.refresh_s
+        timeout_s = self._rules.refresh_s
         stores = [
-            self.outside.make(EtcdStore, spec, environ=os.environ, log=self.log, keep_alive_timeout_s=patience_s)
+            self.env.make(EtcdStore, spec, environ=os.environ, log=self.log, keep_alive_timeout_s=timeout_s)
             for spec in message.stores
         ]
-        owner = Owner(cluster=self.identity.cluster, host=socket.gethostname(), pid=os.getpid())
-        return self.outside.make(
+        owner = LeaseOwner(cluster=self.identity.cluster, host=socket.gethostname(), pid=os.getpid())
+        return self.env.make(
             StoreThread,
             stores,
             prefix=location_key.PREFIX,
@@ -232,49 +234,49 @@ class _AnyRegistry(TreeActor):
             on_crash=post,
         )
 
-    async def _follow_space(self, stores: tuple[StoreSpec, ...]) -> None:
+    async def _monitor_etcd_space(self, stores: tuple[StoreSpec, ...]) -> None:
         """Post each change of etcd's space. This runs on the store's thread."""
         from quaestor_actors.adapters.etcd.space import SpaceReader  # noqa: PLC0415 - like `EtcdStore`
 
-        await SpaceReader(stores, self._space_rules, environ=os.environ).follow(self._store_events.post)
+        await SpaceReader(stores, self._space_rules, environ=os.environ).report_changes(self._store_events.post)
 
     # Registrations of this machine
 
-    def _announced(self, message: Announce) -> None:
-        found = local_registry.announce(self._registry, message.owner, message.registrations)
-        if PEERS_OWNER not in found.awaited:
+    def _handle_announcement(self, message: AnnounceRegistrations) -> None:
+        found = local_registry.replace_registrations(self._registry, message.owner, message.registrations)
+        if PEERS_OWNER not in found.awaited_owners:
             # The owner may have given up a location at which a member of a group serves.
             found = self._with_peer_services(found)
         self._set_registry(found)
-        if found.awaited:
-            self._wait_for_owners(len(found.awaited))
+        if found.awaited_owners:
+            self._wait_for_owners(len(found.awaited_owners))
 
     def _wait_for_owners(self, missing: int) -> None:
-        self.wake_at("owners", self.outside.clock() + WAIT_FOR_OWNERS_S + WAIT_FOR_EACH_OWNER_S * missing)
+        self.wake_at("owners", self.env.clock() + WAIT_FOR_OWNERS_S + WAIT_FOR_EACH_OWNER_S * missing)
 
-    def _peer_services_changed(self) -> None:
+    def _on_peer_services_changed(self) -> None:
         self._set_registry(self._with_peer_services(self._registry))
 
-    def _with_peer_services(self, registry: Registry) -> Registry:
+    def _with_peer_services(self, registry: LocalRegistry) -> LocalRegistry:
         found = [each.registration for each in self._peers.services.values()]
-        return local_registry.offer(registry, PEERS_OWNER, found)
+        return local_registry.replace_unclaimed_registrations(registry, PEERS_OWNER, found)
 
-    def _is_out_of_date(self, message: Announce | Register | Deregister) -> bool:
-        newest = self._introductions.get(message.owner, 0)
-        self._introductions[message.owner] = max(newest, message.introduction)
-        return message.introduction < newest
+    def _is_out_of_date(self, message: AnnounceRegistrations | RegisterLocations | DeregisterLocations) -> bool:
+        newest = self._owner_epochs.get(message.owner, 0)
+        self._owner_epochs[message.owner] = max(newest, message.epoch)
+        return message.epoch < newest
 
-    def _set_registry(self, found: Registry) -> None:
+    def _set_registry(self, found: LocalRegistry) -> None:
         self._registry = found
         after = {location: entry.registration for location, entry in found.entries.items()}
-        before, self._own = self._own, after
+        before, self._own_registrations = self._own_registrations, after
         added = tuple(new for location, new in after.items() if before.get(location) != new)
         removed = tuple(location for location in before if location not in after)
         if added or removed:
-            self._apply(OwnChanged(added=added, removed=removed))
-        if found.complete and not self._registrar.is_complete:
+            self._apply_event(OwnRegistrationsChanged(added_registrations=added, removed_locations=removed))
+        if found.is_complete and not self._registrar.is_complete:
             self.wake_at("owners", None)
-            self._apply(OwnComplete())
+            self._apply_event(OwnRegistrationsComplete())
 
     # From events to effects
 
@@ -282,37 +284,37 @@ class _AnyRegistry(TreeActor):
         for event in self._store_events.drain():
             if isinstance(event, BaseException):
                 raise event
-            if isinstance(event, Space):
-                self._space = event
-                self._report(force=False)
+            if isinstance(event, DatabaseSpace):
+                self._etcd_space = event
+                self._report_status(force=False)
             else:
-                self._apply(event)
+                self._apply_event(event)
 
-    def _apply(self, event: Event) -> None:
-        now = self.outside.clock()
+    def _apply_event(self, event: Event) -> None:
+        now = self.env.clock()
         self._registrar, effects = registrar.decide(self._registrar, event, now, self._rules)
         for effect in effects:
             match effect:
                 case NotifyFollowers():
-                    self._notify(effect, self._followers)
-                case Warn():
+                    self._notify_followers(effect, self._followers)
+                case LogWarning():
                     self.log.warning("%s", effect.text)
                 case _:
                     self._store.perform(effect)
         self._save_lease()
-        self.wake_at("registrar", registrar.next_deadline(self._registrar, now, self._rules))
-        self._answer_lists()
-        self._report(force=False)
-        if self._stopping:
+        self.wake_at("registrar", registrar.compute_next_deadline(self._registrar, now, self._rules))
+        self._answer_list_requests()
+        self._report_status(force=False)
+        if self._is_stopping:
             self._end_if_written()
 
     def _save_lease(self) -> None:
         if self._lease_file is None or self._registrar.lease == NO_LEASE:
             return
-        found = RememberedLease(
+        found = SavedLease(
             lease=self._registrar.lease, ttl_s=self._rules.ttl_s, kept_incarnations=self._registrar.kept_incarnations
         )
-        # The folder may have been removed and created again.
+        # The directory may have been removed and created again.
         if found == self._saved_lease and self._lease_file.exists():
             return
         self._saved_lease = found
@@ -328,71 +330,77 @@ class _AnyRegistry(TreeActor):
 
     # Followers
 
-    def _follow(self, follower: ActorAddress) -> None:
+    def _add_follower(self, follower: ActorAddress) -> None:
         self._followers = [known for known in self._followers if known != follower]
         self._followers.append(follower)
         if self._registrar.view is not None:
-            self._notify(NotifyFollowers(whole=True, added=tuple(self._registrar.view.values())), [follower])
+            self._notify_followers(
+                NotifyFollowers(is_snapshot=True, added_registrations=tuple(self._registrar.view.values())), [follower]
+            )
 
-    def _notify(self, notification: NotifyFollowers, followers: list[ActorAddress]) -> None:
+    def _notify_followers(self, notification: NotifyFollowers, followers: list[ActorAddress]) -> None:
         parts = [
-            notification.added[at : at + MAX_REGISTRATIONS]
-            for at in range(0, len(notification.added), MAX_REGISTRATIONS)
+            notification.added_registrations[at : at + MAX_REGISTRATIONS_PER_MESSAGE]
+            for at in range(0, len(notification.added_registrations), MAX_REGISTRATIONS_PER_MESSAGE)
         ] or [()]
         for number, added in enumerate(parts, start=1):
             is_first = number == 1
             change = RegistryChanged(
-                whole=notification.whole and is_first,
+                is_snapshot=notification.is_snapshot and is_first,
                 added=added,
-                removed=notification.removed if is_first else (),
-                more=number < len(parts),
+                removed=notification.removed_locations if is_first else (),
+                has_more_parts=number < len(parts),
             )
             for follower in followers:
                 self.send(follower, change)
 
-    # Reports for people
+    # Status reports
 
-    def _report(self, *, force: bool) -> None:
-        view, before = self._view(), self._reported
+    def _report_status(self, *, force: bool) -> None:
+        view, before = self._build_view(), self._reported_view
         if before is not None and before.state == view.state:
             view = replace(view, since=before.since)
             if view == before:
                 return
             if not force:
-                if not self._report_is_due:
-                    self._report_is_due = True
-                    self.wake_at("report", self.outside.clock() + REPORT_PAUSE_S)
+                if not self._is_report_scheduled:
+                    self._is_report_scheduled = True
+                    self.wake_at("report", self.env.clock() + MIN_REPORT_INTERVAL_S)
                 return
-        self._reported = view
+        self._reported_view = view
         self.send(self.parent, RegistryReported(view=view))
 
-    def _view(self) -> RegistryView:
+    def _build_view(self) -> RegistryView:
         state = self._registrar
-        store = store_state(state, self.outside.clock())
-        reason = state.trouble.reason if state.trouble is not None and store is not StoreState.FOLLOWING else ""
+        store = classify_store_state(state, self.env.clock())
+        reason = (
+            state.last_error.reason
+            if state.last_error is not None and store is not StoreConnectionState.FOLLOWING
+            else ""
+        )
         view = RegistryView(
             store=self._store_name,
             state=store.value,
-            since=self.outside.wall_clock(),
+            since=self.env.wall_clock(),
             reason=reason,
             locations=len(state.view or ()),
-            registered=len(state.own),
+            registered=len(state.own_registrations),
         )
-        if self._space is None:
+        if self._etcd_space is None:
             return view
-        shortage = describe_shortage(self._space, is_kept=self._space_rules.is_kept)
-        return replace(view, **asdict(self._space), space_warning="; ".join(shortage or ()))
+        shortage = describe_shortage(self._etcd_space, is_managed=self._space_rules.is_managed)
+        return replace(view, **asdict(self._etcd_space), space_warning="; ".join(shortage or ()))
 
-    def _answer_lists(self) -> None:
+    def _answer_list_requests(self) -> None:
         view = self._registrar.view
         if view is None or not self._list_requests:
             return
-        views = tuple(self._registration_view(each) for each in sorted(view.values(), key=_by_service))
+        views = tuple(self._build_registration_view(each) for each in sorted(view.values(), key=_get_service_sort_key))
         for request in self._list_requests:
             self.send(request.reply_to, RegistryReply(request_id=request.request_id, registrations=views))
         self._list_requests.clear()
 
-    def _registration_view(self, registration: Registration) -> RegistrationView:
+    def _build_registration_view(self, registration: Registration) -> RegistrationView:
         location = registration.location
         return RegistrationView(
             scope=location.scope,
@@ -400,12 +408,12 @@ class _AnyRegistry(TreeActor):
             host=location.host_name,
             port=location.port,
             use_tls=location.use_tls,
-            owner=self._owner_of(location),
+            owner=self._describe_owner(location),
             lease_left_s=None,
         )
 
-    def _owner_of(self, location: Location) -> str:
-        """Return the owner of a registration, for people."""
+    def _describe_owner(self, location: Location) -> str:
+        """Return a readable name of the owner of a registration."""
         entry = self._registry.entries.get(location)
         if entry is None:
             # This host knows only its own entries, and where the others are.
@@ -415,37 +423,37 @@ class _AnyRegistry(TreeActor):
             return self._peers.services[location].member
         return f"{entry.owner} of {self.identity.cluster}"
 
-    # The end
+    # Stopping
 
     def _end_if_written(self) -> None:
-        if self._registrar.trouble is not None or not (self._registrar.dirty or self._registrar.is_writing):
+        if self._registrar.last_error is not None or not (self._registrar.dirty_keys or self._registrar.is_writing):
             self._end()
 
     def _end(self) -> None:
         if self._has_ended:
             return
         self._has_ended = True
-        # Members that run on stay registered until the lease ends, or the next registry goes on with it.
+        # Members that keep running stay registered until the lease ends, or the next registry reuses the lease.
         self._store.stop()
-        self.send(self.parent, Stopped(identity=self.identity))
+        self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()
 
 
-class RegistryActor(_AnyRegistry, ProcessActor):
+class RegistryActor(_RegistryActorBase, ProcessActor):
     """A registry with a process of its own."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Take the identity from the first message."""
+        """Take the identity from the first message, and handle each message."""
         if isinstance(message, StartRegistry):
             self.begin(message.identity, sender)
         super().receive(message, sender)
 
 
-class CarriedRegistry(_AnyRegistry, CarriedActor):
+class CarriedRegistry(_RegistryActorBase, CarriedActor):
     """A registry in the process of a carrier."""
 
     def on_exit(self) -> None:
-        """Give back what the end of a process would give back."""
+        """Stop the store and close the descriptors, as the end of a process would."""
         if hasattr(self, "_store"):
             self._store.stop()
         if hasattr(self, "_peers"):
@@ -454,19 +462,19 @@ class CarriedRegistry(_AnyRegistry, CarriedActor):
         self._store_events.close()
 
 
-def _rules(message: StartRegistry) -> RegistrarRules:
+def _build_rules(message: StartRegistry) -> RegistrarRules:
     if not message.stores:
         return RegistrarRules(refresh_s=MEMORY_REFRESH_S)
     # The lease has to suit any store, because the first one that answers is used.
     ttl_s = min(store.lease_ttl_s for store in message.stores)
-    return RegistrarRules(ttl_s=ttl_s, refresh_s=refresh_pause_s(ttl_s), tls=message.tls)
+    return RegistrarRules(ttl_s=ttl_s, refresh_s=compute_refresh_interval_s(ttl_s), tls=message.tls)
 
 
-def _by_service(registration: Registration) -> tuple[str, str, int]:
+def _get_service_sort_key(registration: Registration) -> tuple[str, str, int]:
     location = registration.location
     return location.service_name, location.host_name, location.port
 
 
-def _store_name(stores: tuple[StoreSpec, ...]) -> str:
+def _describe_stores(stores: tuple[StoreSpec, ...]) -> str:
     endpoints = [join_address(*endpoint) for store in stores for endpoint in store.endpoints]
     return f"etcd at {', '.join(endpoints)}" if endpoints else "memory"

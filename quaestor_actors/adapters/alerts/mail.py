@@ -12,8 +12,8 @@ from email.utils import formatdate, make_msgid
 from hashlib import sha256
 
 from quaestor_actors.adapters.alerts.outcome import NotSentError
-from quaestor_actors.core.alerts.message import Message
-from quaestor_actors.core.alerts.placeholders import filled
+from quaestor_actors.core.alerts.message import AlertMessage
+from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.spec import MailSpec
 
 TIMEOUT_S = 15.0
@@ -21,31 +21,31 @@ TLS_PORT = 465
 """The port on which TLS begins with the connection (RFC 8314)."""
 
 
-def send(mail: MailSpec, message: Message, secrets: Mapping[str, str]) -> str:
-    """Send a mail in plain text; return which of several people do not get it, and why.
+def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
+    """Send a mail in plain text; return which of several recipients were refused, and why.
 
     Raises:
         NotSentError: the server does not answer, or refuses it for everybody.
     """
     try:
-        with _connected(mail) as server:
+        with _connect(mail) as server:
             if mail.user is not None:
-                server.login(mail.user, filled(mail.password, {}, secrets))
-            return _refusals(server.send_message(written(mail, message)))
+                server.login(mail.user, fill_placeholders(mail.password, {}, secrets))
+            return _describe_refused_recipients(server.send_message(compose_mail(mail, message)))
     except UnicodeEncodeError:
-        # Its text would quote a letter of the password, and the letter's position.
+        # Its text would quote a character of the password, and that character's position.
         raise NotSentError(
             "the user, the password or the host has a letter beyond ASCII, which cannot be sent"
         ) from None
     except smtplib.SMTPRecipientsRefused as error:
-        raise NotSentError(_refusals(error.recipients)) from error
+        raise NotSentError(_describe_refused_recipients(error.recipients)) from error
     except smtplib.SMTPResponseException as error:
-        raise NotSentError(f"SMTP {error.smtp_code}: {_text(error.smtp_error)}") from error
+        raise NotSentError(f"SMTP {error.smtp_code}: {_decode_reply(error.smtp_error)}") from error
     except (OSError, smtplib.SMTPException) as error:
         raise NotSentError(f"{mail.host}: {error or type(error).__name__}") from error
 
 
-def written(mail: MailSpec, message: Message) -> EmailMessage:
+def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
     """Return the mail. Mail programs show all mails about one incident together."""
     # Not every server takes 8 bits.
     found = EmailMessage(policy=SMTP.clone(cte_type="7bit"))
@@ -55,20 +55,20 @@ def written(mail: MailSpec, message: Message) -> EmailMessage:
     found["From"], found["To"] = mail.sender, ", ".join(mail.to)
     found["Date"], found["Message-ID"] = formatdate(), make_msgid(domain=domain)
     found["References"] = f"<{thread}@{domain}>"
-    # No answering machine replies (RFC 3834).
+    # This suppresses automatic replies (RFC 3834).
     found["Auto-Submitted"] = "auto-generated"
     found.set_content(message.text)
     return found
 
 
-def _connected(mail: MailSpec) -> smtplib.SMTP:
+def _connect(mail: MailSpec) -> smtplib.SMTP:
     """Connect with TLS. Only a server on this machine may have none."""
     host, port, context = mail.host, mail.port, ssl.create_default_context()
     if port == TLS_PORT:
         return smtplib.SMTP_SSL(host, port, timeout=TIMEOUT_S, context=context)
     server = smtplib.SMTP(host, port, timeout=TIMEOUT_S)
     try:
-        if not _is_here(server):
+        if not _is_local_server(server):
             server.starttls(context=context)
     except BaseException:
         server.close()
@@ -76,13 +76,13 @@ def _connected(mail: MailSpec) -> smtplib.SMTP:
     return server
 
 
-def _is_here(server: smtplib.SMTP) -> bool:
+def _is_local_server(server: smtplib.SMTP) -> bool:
     return server.sock is not None and ipaddress.ip_address(server.sock.getpeername()[0]).is_loopback
 
 
-def _refusals(recipients: Mapping[str, tuple[int, bytes]]) -> str:
-    return "; ".join(f"{address}: SMTP {code}: {_text(why)}" for address, (code, why) in recipients.items())
+def _describe_refused_recipients(recipients: Mapping[str, tuple[int, bytes]]) -> str:
+    return "; ".join(f"{address}: SMTP {code}: {_decode_reply(why)}" for address, (code, why) in recipients.items())
 
 
-def _text(answer: bytes | str) -> str:
+def _decode_reply(answer: bytes | str) -> str:
     return answer.decode(errors="replace") if isinstance(answer, bytes) else answer

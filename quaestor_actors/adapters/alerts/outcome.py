@@ -6,15 +6,15 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
-    """The end of one attempt."""
+class DeliveryOutcome:
+    """The result of one attempt to deliver a message."""
 
     problem: str = ""
-    """Why the message has not arrived, for people and without secrets; empty: it has."""
+    """The reason why the message has not arrived, for people and without secrets; empty: it has."""
     remark: str = ""
-    """A problem although it has arrived: some of several people have not got it."""
+    """A problem with a message that has arrived, such as some of several recipients not getting it."""
     wait_s: float = 0.0
-    """How long the receiver wants to have peace."""
+    """The seconds that the receiver asks to wait before the next attempt."""
 
 
 class NotSentError(Exception):

@@ -1,4 +1,4 @@
-"""Gives a message to a program."""
+"""Delivers a message to a program."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from pathlib import Path
 
 from quaestor_actors.adapters.alerts.outcome import NotSentError
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.adapters.members.launching import for_directory, without_secrets
-from quaestor_actors.core.alerts.message import Message, to_document
+from quaestor_actors.adapters.members.launching import remove_risky_pwd_variables, remove_secrets
+from quaestor_actors.core.alerts.message import AlertMessage, to_document
 from quaestor_actors.util import system_calls
 
-_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
+_FIELDS_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
 
 
 def _choose_directory() -> str | None:
     """Return `/` if the current directory does not answer: a shell would wait for it, when alerts matter most."""
     try:
-        remote_disks.require_answer(Path("/proc/self/cwd").readlink())
+        remote_disks.require_responsive_disk(Path("/proc/self/cwd").readlink())
     except OSError:
         return "/"
     return None
 
 
-def run(command: Sequence[str], message: Message) -> None:
+def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
     """Run a command with a message on its standard input, as JSON, and its most important fields as variables.
 
     Raises:
-        NotSentError: it cannot be started, or ends with another code than 0.
+        NotSentError: it cannot be started, or exits with a code other than 0.
     """
-    variables = {f"QUAESTOR_ALERT_{name.upper()}": getattr(message, name) for name in _IN_ENVIRONMENT}
+    variables = {f"QUAESTOR_ALERT_{name.upper()}": getattr(message, name) for name in _FIELDS_IN_ENVIRONMENT}
     directory = _choose_directory()
     # A process that the program leaves behind would keep a pipe open.
     with os.fdopen(system_calls.memfd_create("errors"), "w+b") as errors:
@@ -42,7 +42,7 @@ def run(command: Sequence[str], message: Message) -> None:
                 input=json.dumps(to_document(message)).encode(),
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
-                env={**for_directory(without_secrets(os.environ), directory), **variables},
+                env={**remove_risky_pwd_variables(remove_secrets(os.environ), directory), **variables},
                 cwd=directory,
                 check=False,
             )

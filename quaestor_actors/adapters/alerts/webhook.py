@@ -16,16 +16,16 @@ from urllib.error import HTTPError, URLError
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from quaestor_actors.adapters.alerts.outcome import NotSentError
-from quaestor_actors.adapters.machine.package_version import package_version
-from quaestor_actors.core.alerts.message import Message, to_document
-from quaestor_actors.core.alerts.placeholders import filled
+from quaestor_actors.adapters.machine.package_version import get_package_version
+from quaestor_actors.core.alerts.message import AlertMessage, to_document
+from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import WebhookSpec
 
 TIMEOUT_S = 15.0
-ANSWER_BYTES = 8192
-"""So much of a refusal is read. It is far more than is shown, because a secret must be whole to be masked."""
-LONGEST_WAIT_S = 3600.0
+MAX_ERROR_BODY_BYTES = 8192
+"""The most bytes read of an error response. Far fewer are shown, but a secret must be whole to be masked."""
+MAX_RETRY_AFTER_S = 3600.0
 
 _URL = re.compile(
     r"(?P<scheme>https?://)(?:(?P<login>[^/?#]*)@)?(?P<host>[^/?#]*)(?P<route>.*)", re.IGNORECASE | re.DOTALL
@@ -34,13 +34,13 @@ _BAD_ADDRESS = "the address is not a valid URL; percent-encode spaces, letters b
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A POST that is redirected becomes a GET without a body, and the secrets would reach another server."""
+    """Refuses redirects: a POST would become a GET without a body, and secrets would reach another server."""
 
     def redirect_request(self, *_: Any) -> None:
-        """Follow none, which makes the answer an error."""
+        """Follow no redirect, which makes the answer an error."""
 
 
-def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> None:
+def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mapping[str, str]) -> None:
     """Send a message. Proxies are those of the environment, and certificates are checked against the system's roots.
 
     Args:
@@ -51,16 +51,16 @@ def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> 
     Raises:
         NotSentError: no answer, or another one than 2xx.
     """
-    values = message.values
-    url = filled(webhook.url, {name: quote(value, safe="") for name, value in values.items()}, secrets)
+    values = message.placeholder_values
+    url = fill_placeholders(webhook.url, {name: quote(value, safe="") for name, value in values.items()}, secrets)
     url, login = _split_login(url)
-    body = to_document(message) if webhook.body is None else filled(webhook.body, values, secrets)
+    body = to_document(message) if webhook.body is None else fill_placeholders(webhook.body, values, secrets)
     # HTTP has no line breaks in headers, and other letters than ASCII travel as bytes.
     headers = {
-        name: " ".join(filled(value, values, secrets).split()).encode().decode("latin-1")
+        name: " ".join(fill_placeholders(value, values, secrets).split()).encode().decode("latin-1")
         for name, value in webhook.headers
     }
-    own = {"Content-Type": "application/json", "User-Agent": f"quaestor/{package_version()}"}
+    own = {"Content-Type": "application/json", "User-Agent": f"quaestor/{get_package_version()}"}
     if login:
         own["Authorization"] = f"Basic {base64.b64encode(login).decode()}"
     request = urllib.request.Request(url, json.dumps(body).encode(), {**own, **headers})  # noqa: S310 - checked above
@@ -69,8 +69,8 @@ def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> 
             return
     except HTTPError as error:
         with error:
-            answer = error.read(ANSWER_BYTES).decode(errors="replace")
-            raise NotSentError(_refusal(error, answer), wait_s=_wait_s(error.headers)) from error
+            answer = error.read(MAX_ERROR_BODY_BYTES).decode(errors="replace")
+            raise NotSentError(_describe_http_error(error, answer), wait_s=_parse_retry_after(error.headers)) from error
     except URLError as error:
         raise NotSentError(f"no connection: {error.reason}") from error
     except (InvalidURL, ValueError):
@@ -81,7 +81,7 @@ def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> 
 
 
 def list_secrets(webhook: WebhookSpec, secrets: Mapping[str, str]) -> list[str]:
-    """Return what a server must not be quoted with: the address and its path, and credentials in headers."""
+    """Return the texts to mask in a server's answer: the address and its path, and credentials in headers."""
     urls = [webhook.url, *secrets.values()]
     routes = [found["route"].removeprefix("/") for url in urls if (found := _URL.fullmatch(url))]
     return [webhook.url, *routes, *select_credentials(webhook.headers)]
@@ -110,17 +110,17 @@ def _split_login(url: str) -> tuple[str, bytes]:
     return address, unquote_to_bytes(f"{user}:{password}")
 
 
-def _refusal(error: HTTPError, answer: str) -> str:
+def _describe_http_error(error: HTTPError, answer: str) -> str:
     if 300 <= error.code < 400:  # noqa: PLR2004 - redirects
         return f"HTTP {error.code}: the address has moved; write the new one into the configuration"
     return f"HTTP {error.code} {error.reason}: {answer}"
 
 
-def _wait_s(headers: email.message.Message) -> float:
+def _parse_retry_after(headers: email.message.Message) -> float:
     """Return the time in `Retry-After`: seconds or a date (RFC 9110, section 10.2.3)."""
     text = headers.get("Retry-After", "0")
     try:
         wait_s = float(text) if text.isdecimal() else parsedate_to_datetime(text).timestamp() - time.time()
     except ValueError:
         return 0.0
-    return min(max(0.0, wait_s), LONGEST_WAIT_S)
+    return min(max(0.0, wait_s), MAX_RETRY_AFTER_S)

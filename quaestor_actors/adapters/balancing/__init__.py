@@ -1,1 +1,1 @@
-"""The balancer without its actor: its gRPC server, and the watch of all locations."""
+"""The balancer without its actor: its gRPC server, and the monitoring of all locations."""

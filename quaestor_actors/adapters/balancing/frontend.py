@@ -21,30 +21,30 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from quaestor_actors.adapters.balancing.methods import (
-    NO_MESSAGE,
-    Method,
-    OnArrival,
-    OwnThreads,
+    UNDECODABLE_REQUEST_DETAILS,
+    InlineExecutor,
+    MethodBehavior,
+    ThreadPerCallExecutor,
     add_methods,
-    decoder,
+    make_safe_decoder,
     refuse_undecodable,
 )
 from quaestor_actors.adapters.connections.listening import listen
-from quaestor_actors.adapters.connections.tls import server_certificate
-from quaestor_actors.adapters.records.tally import Tally
+from quaestor_actors.adapters.connections.tls import load_server_certificate
+from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.metrics.tallies import DISCOVER, EMPTY_SLOT, OF_METHOD
+from quaestor_actors.core.metrics.counter_files import DISCOVER_BUCKETS, EMPTY_ANSWERS_SLOT, SLOTS_PER_METHOD
 from quaestor_actors.core.spec import BALANCER_SERVICE, BalancerSpec, XdsSpec
-from quaestor_actors.core.xds.names import resource_name
+from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc import service_discovery_pb2
 
 MAX_NAME_LENGTH = 1024
 """The longest scope or service name in a request, in characters."""
 
 MAX_REQUEST_SIZE = 65_536
-"""In bytes. The largest request is a client's report, and clients keep that below this size."""
+"""The size limit of a request in bytes. The largest is a client's report, which clients keep below this."""
 
-MAX_CONVERSATIONS = 100
+MAX_REFLECTION_STREAMS = 100
 """The number of clients that may use reflection at the same time. Each takes a thread until it has finished."""
 
 FIRST_VIEW_TIMEOUT_S = 1.0
@@ -59,17 +59,17 @@ class FrontendState(StrEnum):
     """The state of the frontend. Health checks report SERVING in the state of that name, else NOT_SERVING."""
 
     WAITING = "waiting"
-    """It listens, but does not have the first view yet."""
+    """The frontend listens, but does not have the first view yet."""
     SERVING = "serving"
     DRAINING = "draining"
-    """It finishes running requests and refuses new ones."""
+    """The frontend finishes running requests and refuses new ones."""
 
 
-class Discovery(Protocol):
+class LocationFinder(Protocol):
     """Finds the locations. The frontend calls it for each request, on gRPC's thread or the loop; it must not block."""
 
     @property
-    def is_informed(self) -> bool:
+    def has_registrations(self) -> bool:
         """Whether the registry has sent its locations, even if not all of them have been checked yet."""
         ...
 
@@ -89,10 +89,10 @@ class Discovery(Protocol):
 class Frontend:
     """The server. Call all methods on the loop."""
 
-    def __init__(self, *, spec: BalancerSpec, discovery: Discovery, tally: Tally | None = None) -> None:
-        """Take the settings; `start` listens. The tally counts requests."""
+    def __init__(self, *, spec: BalancerSpec, discovery: LocationFinder, counter: CounterFile | None = None) -> None:
+        """Store the settings; `start` listens. The counter counts requests."""
         self._spec = spec
-        self._discovery = _DiscoveryService(discovery, tally or Tally(None), xds=spec.xds)
+        self._discovery = _DiscoveryService(discovery, counter or CounterFile(None), xds=spec.xds)
         self._health = _HealthService()
         self._server: grpc.Server | None = None
 
@@ -104,7 +104,7 @@ class Frontend:
     @property
     def requests_answered(self) -> int:
         """The number of discovery requests answered so far. Thread-safe."""
-        return self._discovery.answered
+        return self._discovery.requests_answered
 
     async def start(self) -> int:
         """Listen on exactly the spec's host and port, and return the port.
@@ -114,14 +114,14 @@ class Frontend:
             ConfigError: The certificate is unusable.
             OperationError: The host name or the port cannot be used.
         """
-        certificate = server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
+        certificate = load_server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
         is_shared = self._spec.frontends > 1
-        # If two servers shared a port by mistake, each would get half of the clients.
+        # If two servers shared a port by accident, each would get half of the clients.
         options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_SIZE))
-        server = grpc.server(OwnThreads(), options=options)
-        self._discovery.add_to(server, asyncio.get_running_loop())
-        self._health.add_to(server)
-        _Reflection().add_to(server)
+        server = grpc.server(ThreadPerCallExecutor(), options=options)
+        self._discovery.add_to_server(server, asyncio.get_running_loop())
+        self._health.add_to_server(server)
+        _ReflectionService().add_to_server(server)
         port = listen(
             server, host_name=self._spec.host_name, port=self._spec.port, certificate=certificate, is_shared=is_shared
         )
@@ -132,7 +132,7 @@ class Frontend:
     def set_serving(self) -> None:
         """Report SERVING in health checks from now on, unless the frontend is draining."""
         if self.state is FrontendState.WAITING:
-            self._health.enter(FrontendState.SERVING)
+            self._health.set_state(FrontendState.SERVING)
             self._discovery.open()
 
     async def drain(self, grace_s: float) -> None:
@@ -141,13 +141,13 @@ class Frontend:
         Args:
             grace_s: After this time, calls that are still open are cancelled.
         """
-        self._health.enter(FrontendState.DRAINING)
+        self._health.set_state(FrontendState.DRAINING)
         if self._server is not None:
             server, self._server = self._server, None
             await asyncio.to_thread(server.stop(grace_s).wait)
 
 
-class _Question(NamedTuple):
+class _DiscoveryRequest(NamedTuple):
     """A discovery request."""
 
     scope: str
@@ -157,99 +157,104 @@ class _Question(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Poll:
+class _PendingPoll:
     """A request of `PollService`."""
 
     request: service_discovery_pb2.PollServiceRequest
     response: Future[bytes | None] | None = None
-    """Set when the loop gets the request. Its result is None if the first view is not complete."""
+    """The future response, set when the loop gets the request. It yields None if the first view is incomplete."""
 
 
 class _DiscoveryService:
-    """Translates between gRPC messages and `Discovery`."""
+    """Translates between gRPC messages and `LocationFinder`."""
 
-    def __init__(self, discovery: Discovery, tally: Tally, *, xds: XdsSpec | None) -> None:
+    def __init__(self, discovery: LocationFinder, counter: CounterFile, *, xds: XdsSpec | None) -> None:
         self._discovery = discovery
-        self._tally = tally
+        self._counter = counter
         self._xds = xds
-        self._turn = threading.Lock()
-        """Held while an answer is counted. Requests that waited for the first view are answered on the loop."""
+        self._lock = threading.Lock()
+        """The lock held while an answer is counted. Requests that awaited the first view are answered on the loop."""
         self._is_open = False
-        self._waiting: dict[Callable[[], None], asyncio.TimerHandle] = {}
-        """The answers that wait for the first view, with the ends of their patience."""
-        self.answered = 0
+        self._waiting_answers: dict[Callable[[], None], asyncio.TimerHandle] = {}
+        """The answers that wait for the first view, each with the timer of its timeout."""
+        self.requests_answered = 0
 
-    def add_to(self, server: grpc.Server, loop: asyncio.AbstractEventLoop) -> None:
+    def add_to_server(self, server: grpc.Server, loop: asyncio.AbstractEventLoop) -> None:
         """Make a server answer discovery requests. The loop is the one on which `open` is called."""
-        threads = OnArrival(partial(self._admit, loop))
+        threads = InlineExecutor(partial(self._admit_request, loop))
         methods = {"DiscoverServices": self._discovery.discover, "DiscoverTopServices": self._discovery.discover_top}
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.unary_unary_rpc_method_handler(
-                Method(partial(self._answer, discover, OF_METHOD * number), threads), request_deserializer=_question
+                MethodBehavior(partial(self._answer_discovery, discover, SLOTS_PER_METHOD * number), threads),
+                request_deserializer=_parse_discovery_request,
             )
             for number, (name, discover) in enumerate(methods.items())
         }
         handlers["FindXds"] = grpc.unary_unary_rpc_method_handler(
-            Method(self._find_xds, OnArrival()),
-            request_deserializer=decoder(service_discovery_pb2.FindXdsRequest.FromString),
+            MethodBehavior(self._find_xds, InlineExecutor()),
+            request_deserializer=make_safe_decoder(service_discovery_pb2.FindXdsRequest.FromString),
             response_serializer=service_discovery_pb2.FindXdsResponse.SerializeToString,
         )
         handlers["PollService"] = grpc.unary_unary_rpc_method_handler(
-            Method(partial(self._answer_poll, loop), OnArrival(partial(self._admit_poll, loop))),
-            request_deserializer=_poll,
+            MethodBehavior(partial(self._answer_poll, loop), InlineExecutor(partial(self._admit_poll, loop))),
+            request_deserializer=_parse_poll_request,
         )
         add_methods(server, _FULL_SERVICE_NAME, handlers)
 
     def open(self) -> None:
         """Answer the waiting requests, and all new ones at once."""
         self._is_open = True
-        for answer in list(self._waiting):
-            self._release(answer)
+        for answer in list(self._waiting_answers):
+            self._release_answer(answer)
 
-    def _admit(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object) -> None:
+    def _admit_request(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object) -> None:
         """Delay an answer until the first view is complete; after the timeout, an incomplete view has to do."""
         if self._is_open:
             answer()
         else:
-            loop.call_soon_threadsafe(self._wait, answer)
+            loop.call_soon_threadsafe(self._wait_for_first_view, answer)
 
-    def _wait(self, answer: Callable[[], None]) -> None:
+    def _wait_for_first_view(self, answer: Callable[[], None]) -> None:
         if self._is_open:
             answer()
         else:
-            self._waiting[answer] = asyncio.get_running_loop().call_later(FIRST_VIEW_TIMEOUT_S, self._release, answer)
+            self._waiting_answers[answer] = asyncio.get_running_loop().call_later(
+                FIRST_VIEW_TIMEOUT_S, self._release_answer, answer
+            )
 
-    def _release(self, answer: Callable[[], None]) -> None:
-        self._waiting.pop(answer).cancel()
+    def _release_answer(self, answer: Callable[[], None]) -> None:
+        self._waiting_answers.pop(answer).cancel()
         answer()
 
     def _admit_poll(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object) -> None:
         """Delay an answer until the loop has the response, so that no thread waits for it."""
-        if isinstance(poll, _Poll):
-            self._pass_poll(loop, poll).add_done_callback(lambda _: answer())
+        if isinstance(poll, _PendingPoll):
+            self._forward_poll_to_loop(loop, poll).add_done_callback(lambda _: answer())
         else:
             answer()
 
-    def _pass_poll(self, loop: asyncio.AbstractEventLoop, poll: _Poll) -> Future[bytes | None]:
+    def _forward_poll_to_loop(self, loop: asyncio.AbstractEventLoop, poll: _PendingPoll) -> Future[bytes | None]:
         response = poll.response = Future()
 
-        def take() -> None:
+        def forward() -> None:
             if self._is_open:
                 self._discovery.poll(poll.request, response.set_result)
             else:
                 # The client would drop the locations that are not checked yet.
                 response.set_result(None)
 
-        loop.call_soon_threadsafe(self._wait, take)
+        loop.call_soon_threadsafe(self._wait_for_first_view, forward)
         return response
 
-    def _answer_poll(self, loop: asyncio.AbstractEventLoop, poll: _Poll | str, context: grpc.ServicerContext) -> bytes:
+    def _answer_poll(
+        self, loop: asyncio.AbstractEventLoop, poll: _PendingPoll | str, context: grpc.ServicerContext
+    ) -> bytes:
         if isinstance(poll, str):
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, poll)
         if poll.response is None:
             # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
             poll.request.ClearField("version")
-        if (response := (poll.response or self._pass_poll(loop, poll)).result()) is None:
+        if (response := (poll.response or self._forward_poll_to_loop(loop, poll)).result()) is None:
             context.abort(
                 grpc.StatusCode.UNAVAILABLE, "the balancer has just started and has not checked all locations"
             )
@@ -259,56 +264,56 @@ class _DiscoveryService:
         refuse_undecodable(request, context)
         if self._xds is None:
             return service_discovery_pb2.FindXdsResponse()
-        name = resource_name(request.scope, request.service_name)
+        name = build_resource_name(request.scope, request.service_name)
         return service_discovery_pb2.FindXdsResponse(port=self._xds.port, name=name)
 
-    def _answer(
+    def _answer_discovery(
         self,
         discover: Callable[..., Sequence[Location]],
         base: int,
-        question: _Question | str,
+        request: _DiscoveryRequest | str,
         context: grpc.ServicerContext,
     ) -> bytes:
-        if isinstance(question, str):
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, question)
-        if not self._is_open and not self._discovery.is_informed:
+        if isinstance(request, str):
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, request)
+        if not self._is_open and not self._discovery.has_registrations:
             context.abort(
                 grpc.StatusCode.UNAVAILABLE, "the balancer has just started and does not know any location yet"
             )
-        scope, service_name, max_count, arrived_at = question
+        scope, service_name, max_count, arrived_at = request
         locations = discover(scope=scope, service_name=service_name, max_count=max_count)
-        response = _encoded(locations[0]) if len(locations) == 1 else b"".join(map(_encoded, locations))
-        with self._turn:
-            self.answered += 1
+        response = _encode_location(locations[0]) if len(locations) == 1 else b"".join(map(_encode_location, locations))
+        with self._lock:
+            self.requests_answered += 1
             if not locations:
-                self._tally.add(base + EMPTY_SLOT)
-            self._tally.observe(DISCOVER, time.monotonic() - arrived_at, base=base)
+                self._counter.add(base + EMPTY_ANSWERS_SLOT)
+            self._counter.observe(DISCOVER_BUCKETS, time.monotonic() - arrived_at, base=base)
         return response
 
 
-def _question(raw: bytes) -> _Question | str:
+def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest | str:
     """Return a request, or what is wrong with it."""
     arrived_at = time.monotonic()
     try:
         request = service_discovery_pb2.DiscoverServicesRequest.FromString(raw)
     except DecodeError:
-        return NO_MESSAGE
+        return UNDECODABLE_REQUEST_DETAILS
     scope, service_name, max_count = request.scope, request.service_name, request.max_count
     if max_count < 0:
         return f"max_count must be 0 (all) or more, got {max_count}"
     if len(scope) > MAX_NAME_LENGTH or len(service_name) > MAX_NAME_LENGTH:
         return _check_names(scope=scope, service_name=service_name)
-    return _Question(scope, service_name, max_count, arrived_at)
+    return _DiscoveryRequest(scope, service_name, max_count, arrived_at)
 
 
-def _poll(raw: bytes) -> _Poll | str:
+def _parse_poll_request(raw: bytes) -> _PendingPoll | str:
     """Return a request of `PollService`, or what is wrong with it."""
     try:
         request = service_discovery_pb2.PollServiceRequest.FromString(raw)
     except DecodeError:
-        return NO_MESSAGE
+        return UNDECODABLE_REQUEST_DETAILS
     error = _check_names(scope=request.scope, service_name=request.service_name, client_id=request.client_id)
-    return error or _Poll(request)
+    return error or _PendingPoll(request)
 
 
 def _check_names(**names: str) -> str:
@@ -320,7 +325,7 @@ def _check_names(**names: str) -> str:
 
 
 @lru_cache(maxsize=4096)
-def _encoded(location: Location) -> bytes:
+def _encode_location(location: Location) -> bytes:
     """Return the response with this location alone. The response with several is the same bytes one after another."""
     message = service_discovery_pb2.ServiceLocationMsg(
         scope=location.scope, service_name=location.service_name, host_name=location.host_name, port=location.port
@@ -337,46 +342,46 @@ class _HealthService:
 
     def __init__(self) -> None:
         self.state = FrontendState.WAITING
-        self._watchers: set[_Watcher] = set()
-        self._threads = OwnThreads()
+        self._watchers: set[_HealthStream] = set()
+        self._threads = ThreadPerCallExecutor()
 
-    def add_to(self, server: grpc.Server) -> None:
+    def add_to_server(self, server: grpc.Server) -> None:
         """Make a server answer health checks."""
-        threads = OnArrival()
+        threads = InlineExecutor()
         codecs: Any = {
-            "request_deserializer": decoder(health_pb2.HealthCheckRequest.FromString),
+            "request_deserializer": make_safe_decoder(health_pb2.HealthCheckRequest.FromString),
             "response_serializer": health_pb2.HealthCheckResponse.SerializeToString,
         }
         handlers = {
-            "Check": grpc.unary_unary_rpc_method_handler(Method(self._check, threads), **codecs),
-            "Watch": grpc.unary_stream_rpc_method_handler(Method(self._watch, threads, pushes=True), **codecs),
+            "Check": grpc.unary_unary_rpc_method_handler(MethodBehavior(self._check, threads), **codecs),
+            "Watch": grpc.unary_stream_rpc_method_handler(MethodBehavior(self._watch, threads, pushes=True), **codecs),
         }
         add_methods(server, _HEALTH_SERVICE_NAME, handlers)
 
-    def enter(self, state: FrontendState) -> None:
+    def set_state(self, state: FrontendState) -> None:
         """Change the state and notify all streams."""
         self.state = state
         for watcher in list(self._watchers):
-            self._threads.submit(watcher.catch_up)
+            self._threads.submit(watcher.send_current_status)
 
     def _check(self, request: Any, context: grpc.ServicerContext) -> Any:
         refuse_undecodable(request, context)
-        status = self.status_of(request.service)
+        status = self.get_status(request.service)
         if status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
             context.abort(grpc.StatusCode.NOT_FOUND, "the service is unknown")
         return health_pb2.HealthCheckResponse(status=status)
 
     def _watch(self, request: Any, context: grpc.ServicerContext, send: Callable[[Any], None]) -> None:
         refuse_undecodable(request, context)
-        watcher = _Watcher(self, request.service, send)
+        watcher = _HealthStream(self, request.service, send)
         self._watchers.add(watcher)
         if context.add_callback(partial(self._watchers.discard, watcher)):
-            self._threads.submit(watcher.catch_up)
+            self._threads.submit(watcher.send_current_status)
         else:
             self._watchers.discard(watcher)
 
-    def status_of(self, service: str) -> int:
-        """Return the present status of a service, as a number of the protocol."""
+    def get_status(self, service: str) -> int:
+        """Return the current status of a service, as a number of the protocol."""
         if service not in {"", BALANCER_SERVICE, _FULL_SERVICE_NAME}:
             name = "SERVICE_UNKNOWN"
         elif self.state is FrontendState.SERVING:
@@ -386,61 +391,61 @@ class _HealthService:
         return int(health_pb2.HealthCheckResponse.ServingStatus.Value(name))
 
 
-class _Watcher:
+class _HealthStream:
     """A client that watches the health."""
 
     def __init__(self, health: _HealthService, service: str, send: Callable[[Any], None]) -> None:
         self._health = health
         self._service = service
         self._send = send
-        self._sent: int | None = None
+        self._last_sent_status: int | None = None
         self._has_ended = False
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
-    def catch_up(self) -> None:
+    def send_current_status(self) -> None:
         """Send the status if it has changed, and end the stream of a frontend that drains.
 
         This waits until the client takes the status, so it needs a thread of its own.
         """
-        with self._turn:
+        with self._lock:
             if self._has_ended:
                 return
             self._has_ended = self._health.state is FrontendState.DRAINING
-            status = self._health.status_of(self._service)
-            if status != self._sent:
-                self._sent = status
+            status = self._health.get_status(self._service)
+            if status != self._last_sent_status:
+                self._last_sent_status = status
                 self._send(health_pb2.HealthCheckResponse(status=status))
             if self._has_ended:
                 self._send(None)
 
 
-class _Reflection:
-    """Describes the services to tools like grpcurl. Each conversation takes a thread until the client ends it."""
+class _ReflectionService:
+    """Describes the services to tools like grpcurl. Each stream takes a thread until the client ends it."""
 
     def __init__(self) -> None:
         names = (_FULL_SERVICE_NAME, _HEALTH_SERVICE_NAME, reflection.SERVICE_NAME)
         self._servicer = reflection.ReflectionServicer(names)
-        self._places = threading.BoundedSemaphore(MAX_CONVERSATIONS)
+        self._stream_slots = threading.BoundedSemaphore(MAX_REFLECTION_STREAMS)
 
-    def add_to(self, server: grpc.Server) -> None:
+    def add_to_server(self, server: grpc.Server) -> None:
         """Make a server describe its services."""
         handler = grpc.stream_stream_rpc_method_handler(
-            self._converse,
-            request_deserializer=decoder(reflection_pb2.ServerReflectionRequest.FromString),
+            self._serve_reflection_stream,
+            request_deserializer=make_safe_decoder(reflection_pb2.ServerReflectionRequest.FromString),
             response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
         )
         add_methods(server, reflection.SERVICE_NAME, {"ServerReflectionInfo": handler})
 
-    def _converse(self, requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
-        if not self._places.acquire(blocking=False):
+    def _serve_reflection_stream(self, requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
+        if not self._stream_slots.acquire(blocking=False):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many clients use reflection at the same time")
         try:
-            yield from self._servicer.ServerReflectionInfo(_decodable(requests, context), context)
+            yield from self._servicer.ServerReflectionInfo(_iter_decodable_requests(requests, context), context)
         finally:
-            self._places.release()
+            self._stream_slots.release()
 
 
-def _decodable(requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
+def _iter_decodable_requests(requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
     for request in requests:
         refuse_undecodable(request, context)
         yield request

@@ -20,29 +20,29 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.traffic import ClientReport
 from quaestor_actors.core.location import Location
 
-_PER_DATAGRAM = 100
+_LOCATIONS_PER_DATAGRAM = 100
 """The number of locations in one datagram, which must fit into a socket's buffer."""
 
-_MAX_SIZE = 65_536
-_LOOK_S = 1.0
+_MAX_DATAGRAM_BYTES = 65_536
+_SOCKET_CHECK_INTERVAL_S = 1.0
 _MAX_READS = 64
-"""The number of datagrams that are read before other tasks on the loop have their turn."""
+"""The most datagrams that are read before other tasks on the loop may run."""
 
 log = logging.getLogger(__name__)
 
-Listener = Callable[[Sequence[Location]], None]
-"""Gets hand-outs of one scope and service: each location as often as it was handed out."""
+HandOutListener = Callable[[Sequence[Location]], None]
+"""A function that gets the hand-outs of one service: each location as often as it was handed out."""
 
 
 class HandOutExchange:
     """Sends and receives hand-outs for one frontend. Call all methods on the loop."""
 
     def __init__(self, directory: Path, *, number: int, count: int) -> None:
-        """Take the settings; `start` makes the socket.
+        """Store the settings; `start` makes the socket.
 
         Args:
             directory: The directory of the sockets; mode 0700.
@@ -51,27 +51,27 @@ class HandOutExchange:
         """
         self._directory = directory
         self._number = number
-        self._others = [other for other in range(1, count + 1) if other != number]
-        self._listener: Listener = lambda _: None
+        self._other_frontends = [other for other in range(1, count + 1) if other != number]
+        self._listener: HandOutListener = lambda _: None
         self._on_report: Callable[[ClientReport], None] = lambda _: None
         self._socket: socket.socket | None = None
-        self._folder = -1
-        self._next_look: asyncio.TimerHandle | None = None
+        self._directory_fd = -1
+        self._socket_check_timer: asyncio.TimerHandle | None = None
         self._has_failed = False
 
-    def start(self, listener: Listener, on_report: Callable[[ClientReport], None]) -> None:
+    def start(self, listener: HandOutListener, on_report: Callable[[ClientReport], None]) -> None:
         """Make the socket, and call the functions with the hand-outs and the reports of other frontends."""
         self._listener, self._on_report = listener, on_report
         self._ensure_socket()
 
     def _ensure_socket(self) -> None:
         """Make the socket, or make it again if its file is gone; check again in a second."""
-        self._next_look = asyncio.get_running_loop().call_later(_LOOK_S, self._ensure_socket)
+        self._socket_check_timer = asyncio.get_running_loop().call_later(_SOCKET_CHECK_INTERVAL_S, self._ensure_socket)
         if self._is_reachable():
             return
-        self._release()
+        self._close_socket()
         try:
-            self._open()
+            self._open_socket()
         except OSError as error:
             if not self._has_failed:
                 log.warning(
@@ -86,27 +86,30 @@ class HandOutExchange:
         if self._socket is None:
             return False
         try:
-            in_ours, in_named = Path(self._path(self._number)).stat(), (self._directory / _name(self._number)).stat()
+            in_ours, in_named = (
+                Path(self._build_socket_path(self._number)).stat(),
+                (self._directory / _format_socket_name(self._number)).stat(),
+            )
         except OSError:
             return False
         return os.path.samestat(in_ours, in_named)
 
-    def _open(self) -> None:
+    def _open_socket(self) -> None:
         # Through a descriptor of the directory, because the path of a socket must be short.
-        self._folder = os.open(self._directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        self._directory_fd = os.open(self._directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-        (self._directory / _name(self._number)).unlink(missing_ok=True)
-        self._socket.bind(self._path(self._number))
+        (self._directory / _format_socket_name(self._number)).unlink(missing_ok=True)
+        self._socket.bind(self._build_socket_path(self._number))
         asyncio.get_running_loop().add_reader(self._socket, self._receive, self._listener)
 
-    def notify(self, locations: Sequence[Location]) -> None:
+    def broadcast_hand_outs(self, locations: Sequence[Location]) -> None:
         """Notify the other frontends of new hand-outs: each location as often as it was handed out."""
         services: dict[tuple[str, str], Counter[Location]] = {}
         for location in locations:
             services.setdefault((location.scope, location.service_name), Counter())[location] += 1
-        self._send(chain.from_iterable(map(_encoded, services.values())))
+        self._send(chain.from_iterable(map(_encode_hand_outs, services.values())))
 
-    def pass_on(self, report: ClientReport) -> None:
+    def forward_client_report(self, report: ClientReport) -> None:
         """Send the other frontends the report of a client."""
         self._send(_encode_report(report))
 
@@ -114,69 +117,75 @@ class HandOutExchange:
         if self._socket is None:
             return
         for datagram in datagrams:
-            for other in self._others:
+            for other in self._other_frontends:
                 try:
-                    self._socket.sendto(datagram, self._path(other))
+                    self._socket.sendto(datagram, self._build_socket_path(other))
                 except (FileNotFoundError, ConnectionRefusedError, BlockingIOError):
                     # The other frontend is restarting, or too busy to read.
                     continue
 
     def close(self) -> None:
         """Close the socket. Its file stays until the successor replaces it."""
-        if self._next_look is not None:
-            self._next_look.cancel()
-        self._release()
+        if self._socket_check_timer is not None:
+            self._socket_check_timer.cancel()
+        self._close_socket()
 
-    def _release(self) -> None:
+    def _close_socket(self) -> None:
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
             self._socket = None
-        if self._folder >= 0:
-            os.close(self._folder)
-            self._folder = -1
+        if self._directory_fd >= 0:
+            os.close(self._directory_fd)
+            self._directory_fd = -1
 
-    def _path(self, number: int) -> str:
-        return f"/proc/self/fd/{self._folder}/{_name(number)}"
+    def _build_socket_path(self, number: int) -> str:
+        return f"/proc/self/fd/{self._directory_fd}/{_format_socket_name(number)}"
 
-    def _receive(self, listener: Listener) -> None:
+    def _receive(self, listener: HandOutListener) -> None:
         for _ in range(_MAX_READS):
             if self._socket is None:
                 return
             try:
-                datagram = self._socket.recv(_MAX_SIZE)
+                datagram = self._socket.recv(_MAX_DATAGRAM_BYTES)
             except BlockingIOError:
                 return
             if isinstance(content := json.loads(datagram), dict):
                 self._on_report(_decode_report(content))
             else:
-                listener(_decode(content))
+                listener(_decode_hand_outs(content))
 
 
-def _name(number: int) -> str:
+def _format_socket_name(number: int) -> str:
     return f"frontend-{number}.sock"
 
 
-def _encoded(hand_outs: Counter[Location]) -> Iterator[bytes]:
+def _encode_hand_outs(hand_outs: Counter[Location]) -> Iterator[bytes]:
     """Yield datagrams with hand-outs of one service."""
     first = next(iter(hand_outs))
     places = [(each.host_name, each.port, each.use_tls, times) for each, times in hand_outs.items()]
-    for start in range(0, len(places), _PER_DATAGRAM):
-        content = first.scope, first.service_name, places[start : start + _PER_DATAGRAM]
+    for start in range(0, len(places), _LOCATIONS_PER_DATAGRAM):
+        content = first.scope, first.service_name, places[start : start + _LOCATIONS_PER_DATAGRAM]
         yield json.dumps(content, separators=(",", ":")).encode()
 
 
 def _encode_report(report: ClientReport) -> Iterator[bytes]:
     """Yield a report in parts, each as that of another client: a report replaces the previous one of its client."""
     places = [
-        (each.host_name, each.port, each.use_tls, *report.calls.get(each, Calls()), report.running.get(each, 0))
-        for each in {**report.calls, **report.running}
+        (
+            each.host_name,
+            each.port,
+            each.use_tls,
+            *report.ended_calls.get(each, CallCounts()),
+            report.running_calls.get(each, 0),
+        )
+        for each in {**report.ended_calls, **report.running_calls}
     ]
-    for start in range(0, max(1, len(places)), _PER_DATAGRAM):
+    for start in range(0, max(1, len(places)), _LOCATIONS_PER_DATAGRAM):
         content = {
             "client": f"{report.client} {start}",
             "service": report.service,
-            "places": places[start : start + _PER_DATAGRAM],
+            "places": places[start : start + _LOCATIONS_PER_DATAGRAM],
             "has_caller_errors": report.has_caller_errors,
         }
         yield json.dumps(content, separators=(",", ":")).encode()
@@ -184,15 +193,15 @@ def _encode_report(report: ClientReport) -> Iterator[bytes]:
 
 def _decode_report(content: dict[str, Any]) -> ClientReport:
     scope, service_name = content["service"]
-    calls: dict[Location, Calls] = {}
+    calls: dict[Location, CallCounts] = {}
     running: dict[Location, int] = {}
     for host_name, port, use_tls, ended, failed, count in content["places"]:
         location = Location(scope=scope, service_name=service_name, host_name=host_name, port=port, use_tls=use_tls)
-        calls[location], running[location] = Calls(ended, failed), count
+        calls[location], running[location] = CallCounts(ended, failed), count
     return ClientReport(content["client"], (scope, service_name), calls, running, content["has_caller_errors"])
 
 
-def _decode(content: list[Any]) -> tuple[Location, ...]:
+def _decode_hand_outs(content: list[Any]) -> tuple[Location, ...]:
     scope, service_name, places = content
     found: list[Location] = []
     for host_name, port, use_tls, times in places:

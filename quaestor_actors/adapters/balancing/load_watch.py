@@ -15,87 +15,91 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.server_connection import brief, connection_failure, with_retry
-from quaestor_actors.core.balancing.load import LoadReport, load_report_from_wire
+from quaestor_actors.adapters.connections.server_connection import (
+    call_with_retry,
+    explain_connection_failure,
+    to_printable_line,
+)
+from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.core.balancing.load_schedule import (
-    Ask,
     Effect,
-    Fail,
-    LoadAnswer,
+    LoadPollResult,
     LoadSchedule,
+    MarkLoadUnknown,
+    PollLoad,
     WakeUp,
-    WatchEnd,
+    WatchEndReason,
     WatchLoad,
 )
-from quaestor_actors.core.balancing.orca import OrcaLoad, orca_load_from_wire
+from quaestor_actors.core.balancing.orca import OrcaLoad, parse_orca_load
 from quaestor_actors.core.location import Registration
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
 
-MIN_READ_PAUSE_S = 0.002
+MIN_READ_INTERVAL_S = 0.002
 """The shortest time between two reads of a watch. Workers with our library send at most one report in 5 ms."""
 
 ORCA_METHOD = "/xds.service.orca.v3.OpenRcaService/StreamCoreMetrics"
 
 ORCA_INTERVAL_S = 1
-"""How often the balancer wants a report. A server may have a longer minimum: 30 s by default in gRPC for Go."""
+"""The requested seconds between two ORCA reports. A server may have a longer minimum: 30 s in gRPC for Go."""
 
 ORCA_RETRY_S = 5.0
 
-_END_OF_WATCH = {
-    grpc.StatusCode.UNIMPLEMENTED: WatchEnd.UNKNOWN,
-    grpc.StatusCode.RESOURCE_EXHAUSTED: WatchEnd.CROWDED,
-    grpc.StatusCode.OUT_OF_RANGE: WatchEnd.UNMONITORED,
+_WATCH_END_BY_STATUS = {
+    grpc.StatusCode.UNIMPLEMENTED: WatchEndReason.UNKNOWN,
+    grpc.StatusCode.RESOURCE_EXHAUSTED: WatchEndReason.CROWDED,
+    grpc.StatusCode.OUT_OF_RANGE: WatchEndReason.UNMONITORED,
 }
 
 
 class LoadListener(Protocol):
     """Receives the loads. `LoadWatch` calls all methods on the loop."""
 
-    def load_asked(self, registration: Registration) -> None:
-        """`ReportLoad` is being called."""
+    def on_load_requested(self, registration: Registration) -> None:
+        """Handle the start of a call of `ReportLoad`."""
 
-    def load_reported(self, registration: Registration, report: LoadReport) -> None:
-        """The location answered `ReportLoad`, or its watch repeated an unchanged report."""
+    def on_load_reported(self, registration: Registration, report: LoadReport) -> None:
+        """Handle an answer to `ReportLoad`, or an unchanged report that the watch has repeated."""
 
-    def load_pushed(self, registration: Registration, report: LoadReport) -> None:
-        """The watch sent its first or a changed report."""
+    def on_load_pushed(self, registration: Registration, report: LoadReport) -> None:
+        """Handle the first or a changed report of the watch."""
 
-    def load_failed(self, registration: Registration, reason: str) -> None:
-        """`ReportLoad` failed or was not answered in time."""
+    def on_load_failed(self, registration: Registration, reason: str) -> None:
+        """Handle a call of `ReportLoad` that failed or was not answered in time."""
 
-    def load_busy(self, registration: Registration, reason: str) -> None:
-        """The same, but the server is alive and only too busy to answer."""
+    def on_location_busy(self, registration: Registration, reason: str) -> None:
+        """Handle a failed call of `ReportLoad` to a server that is alive, and only too busy to answer."""
 
-    def load_refused(self, registration: Registration, reason: str) -> None:
-        """The server is alive, but does not report its load."""
+    def on_load_refused(self, registration: Registration, reason: str) -> None:
+        """Handle a server that is alive, but does not report its load."""
 
-    def orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
-        """Such a server has sent a report by ORCA; None: its stream of reports has ended."""
+    def on_orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
+        """Handle an ORCA report of a server that reports no load otherwise; None: its stream has ended."""
 
 
 @dataclass(slots=True, kw_only=True)
-class _Server:
+class _LoadConnection:
     """A connection to one or more locations. They share the stub, because a stub needs much memory."""
 
     channel: grpc.aio.Channel
     stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub
-    locations: int = 0
+    location_count: int = 0
 
 
 @dataclass(slots=True, kw_only=True)
 class _OpenCalls:
     """The open calls to one location."""
 
-    server: _Server
+    server: _LoadConnection
     request: load_reporting_pb2.LoadReportRequest
-    watching: asyncio.Task[None] | None = None
-    question: asyncio.Task[None] | None = None
+    watch_task: asyncio.Task[None] | None = None
+    report_task: asyncio.Task[None] | None = None
     may_watch_orca: bool = True
-    orca: asyncio.Task[None] | None = None
+    orca_task: asyncio.Task[None] | None = None
 
     def cancel(self) -> None:
         """Cancel the open calls."""
-        for task in (self.watching, self.question, self.orca):
+        for task in (self.watch_task, self.report_task, self.orca_task):
             if task is not None:
                 task.cancel()
 
@@ -109,7 +113,7 @@ class LoadWatch:
         loop: LoopThread,
         response_timeout_s: float,
         listener: LoadListener,
-        server_answers: Callable[[Registration, float], Coroutine[Any, Any, bool]] | None = None,
+        is_server_responsive: Callable[[Registration, float], Coroutine[Any, Any, bool]] | None = None,
     ) -> None:
         """Start without locations.
 
@@ -117,16 +121,16 @@ class LoadWatch:
             loop: Runs all calls.
             response_timeout_s: The timeout of `ReportLoad`. A location that does not answer in time is busy or hangs.
             listener: Receives the loads.
-            server_answers: Returns whether the server of a location is alive, given a timeout. None: a location that
-                does not answer `ReportLoad` counts as hung.
+            is_server_responsive: Returns whether the server of a location is alive, given a timeout. None: a location
+                that does not answer `ReportLoad` counts as hung.
         """
         self._loop = loop
         self._response_timeout_s = response_timeout_s
         self._listener = listener
-        self._server_answers = server_answers or _never_answers
+        self._is_server_responsive = is_server_responsive or _assume_hung
         self._schedule: LoadSchedule[Registration] = LoadSchedule()
         self._calls: dict[Registration, _OpenCalls] = {}
-        self._servers: dict[grpc.aio.Channel, _Server] = {}
+        self._servers: dict[grpc.aio.Channel, _LoadConnection] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self, registration: Registration, channel: grpc.aio.Channel, *, is_watchable: bool = True) -> None:
@@ -135,33 +139,33 @@ class LoadWatch:
         location = registration.location
         if (server := self._servers.get(channel)) is None:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
-            server = self._servers[channel] = _Server(channel=channel, stub=stub)
-        server.locations += 1
+            server = self._servers[channel] = _LoadConnection(channel=channel, stub=stub)
+        server.location_count += 1
         self._calls[registration] = _OpenCalls(
             server=server,
             request=load_reporting_pb2.LoadReportRequest(scope=location.scope, service_name=location.service_name),
             may_watch_orca=is_watchable,
         )
-        self._perform(self._schedule.start(registration, is_watchable=is_watchable, now=self._loop.time()))
+        self._perform_effects(self._schedule.start(registration, is_watchable=is_watchable, now=self._loop.time()))
 
     def stop(self, registration: Registration) -> None:
         """Stop following this location and cancel its open calls; no effect if it is unknown."""
         calls = self._calls.pop(registration, None)
         if calls is None:
             return
-        self._schedule.stop(registration)
+        self._schedule.stop_monitoring(registration)
         calls.cancel()
-        calls.server.locations -= 1
-        if not calls.server.locations:
+        calls.server.location_count -= 1
+        if not calls.server.location_count:
             del self._servers[calls.server.channel]
 
-    def note_demand(self) -> None:
-        """A client has asked for the best locations, so their loads must be fresh from now on."""
-        self._perform(self._schedule.demand(now=self._loop.time()))
+    def record_demand(self) -> None:
+        """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
+        self._perform_effects(self._schedule.record_demand(now=self._loop.time()))
 
-    def note_hand_out(self, registration: Registration) -> None:
-        """A client was sent to this location; no effect if it is unknown."""
-        self._schedule.handed_out(registration, now=self._loop.time())
+    def record_hand_out(self, registration: Registration) -> None:
+        """Record that a client was sent to this location; no effect if it is unknown."""
+        self._schedule.on_hand_out(registration, now=self._loop.time())
 
     def close(self) -> None:
         """Stop following all locations."""
@@ -171,22 +175,22 @@ class LoadWatch:
             self._timer.cancel()
             self._timer = None
 
-    def _perform(self, effects: list[Effect[Registration]]) -> None:
+    def _perform_effects(self, effects: list[Effect[Registration]]) -> None:
         for effect in effects:
             match effect:
                 case WatchLoad(key):
-                    self._calls[key].watching = self._loop.spawn(self._watch(key, self._calls[key]))
-                case Ask(key):
-                    self._calls[key].question = self._loop.spawn(self._ask(key, self._calls[key]))
-                case Fail(key, reason, is_busy=True):
-                    self._listener.load_busy(key, reason)
-                case Fail(key, reason, is_refusal=True):
+                    self._calls[key].watch_task = self._loop.spawn(self._watch_load(key, self._calls[key]))
+                case PollLoad(key):
+                    self._calls[key].report_task = self._loop.spawn(self._request_load(key, self._calls[key]))
+                case MarkLoadUnknown(key, reason, is_busy=True):
+                    self._listener.on_location_busy(key, reason)
+                case MarkLoadUnknown(key, reason, is_refusal=True):
                     calls = self._calls[key]
-                    if calls.may_watch_orca and calls.orca is None:
-                        calls.orca = self._loop.spawn(self._watch_orca(key, calls))
-                    self._listener.load_refused(key, reason)
-                case Fail(key, reason):
-                    self._listener.load_failed(key, reason)
+                    if calls.may_watch_orca and calls.orca_task is None:
+                        calls.orca_task = self._loop.spawn(self._watch_orca(key, calls))
+                    self._listener.on_load_refused(key, reason)
+                case MarkLoadUnknown(key, reason):
+                    self._listener.on_load_failed(key, reason)
                 case WakeUp(at):
                     if self._timer is not None:
                         self._timer.cancel()
@@ -196,28 +200,28 @@ class LoadWatch:
 
     def _wake(self) -> None:
         self._timer = None
-        self._perform(self._schedule.wake(now=self._loop.time()))
+        self._perform_effects(self._schedule.wake(now=self._loop.time()))
 
-    async def _watch(self, registration: Registration, calls: _OpenCalls) -> None:
-        end, reason = WatchEnd.BROKEN, "the server ended the watch"
-        last, report, read_at = None, None, -MIN_READ_PAUSE_S
+    async def _watch_load(self, registration: Registration, calls: _OpenCalls) -> None:
+        end, reason = WatchEndReason.BROKEN, "the server ended the watch"
+        last, report, read_at = None, None, -MIN_READ_INTERVAL_S
         try:
             async for response in calls.server.stub.WatchLoad(calls.request):
                 now = self._loop.time()
-                self._schedule.heard(registration, now=now)
+                self._schedule.on_load_reported(registration, now=now)
                 if report is not None and response == last:
-                    self._listener.load_reported(registration, report)
+                    self._listener.on_load_reported(registration, report)
                 else:
-                    last, report = response, _report(response)
-                    self._listener.load_pushed(registration, report)
-                if now - read_at < MIN_READ_PAUSE_S:
-                    await asyncio.sleep(MIN_READ_PAUSE_S)
+                    last, report = response, _to_load_report(response)
+                    self._listener.on_load_pushed(registration, report)
+                if now - read_at < MIN_READ_INTERVAL_S:
+                    await asyncio.sleep(MIN_READ_INTERVAL_S)
                 read_at = now
         except grpc.aio.AioRpcError as error:
-            end = _END_OF_WATCH.get(error.code(), WatchEnd.BROKEN)
-            reason = self._reason(registration, calls, error)
-        effects = self._schedule.watch_ended(registration, end, reason=reason, now=self._loop.time())
-        self._perform(effects)
+            end = _WATCH_END_BY_STATUS.get(error.code(), WatchEndReason.BROKEN)
+            reason = self._describe_rpc_error(registration, calls, error)
+        effects = self._schedule.on_watch_ended(registration, end, reason=reason, now=self._loop.time())
+        self._perform_effects(effects)
 
     async def _watch_orca(self, registration: Registration, calls: _OpenCalls) -> None:
         request = orca_pb2.OrcaLoadReportRequest()
@@ -227,9 +231,9 @@ class LoadWatch:
             call, has_reported = method(request.SerializeToString()), False
             try:
                 async for raw in call:
-                    self._listener.orca_reported(registration, _orca_load(raw))
+                    self._listener.on_orca_reported(registration, _decode_orca_load(raw))
                     has_reported = True
-                    await asyncio.sleep(MIN_READ_PAUSE_S)
+                    await asyncio.sleep(MIN_READ_INTERVAL_S)
             except grpc.aio.AioRpcError as error:
                 if not has_reported and error.code() is not grpc.StatusCode.UNAVAILABLE:
                     # It has no such method, or does not let us call it.
@@ -237,45 +241,50 @@ class LoadWatch:
             finally:
                 call.cancel()
             if has_reported:
-                self._listener.orca_reported(registration, None)
+                self._listener.on_orca_reported(registration, None)
             await asyncio.sleep(ORCA_RETRY_S)
 
-    async def _ask(self, registration: Registration, calls: _OpenCalls) -> None:
-        self._listener.load_asked(registration)
-        answer, reason, is_busy = LoadAnswer.REPORT, "", False
+    async def _request_load(self, registration: Registration, calls: _OpenCalls) -> None:
+        self._listener.on_load_requested(registration)
+        answer, reason, is_busy = LoadPollResult.REPORT, "", False
         liveness_checks: list[asyncio.Task[bool]] = []
         # Half-way, so that both are known at the timeout: that there is no answer, and whether the server is alive.
         half_s = self._response_timeout_s / 2
         timer = self._loop.call_later(
-            half_s, lambda: liveness_checks.append(asyncio.create_task(self._server_answers(registration, half_s)))
+            half_s,
+            lambda: liveness_checks.append(asyncio.create_task(self._is_server_responsive(registration, half_s))),
         )
         try:
-            response = await with_retry(partial(self._report_load, calls))
+            response = await call_with_retry(partial(self._call_report_load, calls))
         except grpc.aio.AioRpcError as error:
-            answer, reason = LoadAnswer.REFUSAL, self._reason(registration, calls, error)
+            answer, reason = LoadPollResult.REFUSAL, self._describe_rpc_error(registration, calls, error)
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                answer = LoadAnswer.TIMEOUT
+                answer = LoadPollResult.TIMEOUT
                 # There is none yet if this process was suspended.
-                is_busy = await (liveness_checks[0] if liveness_checks else self._server_answers(registration, half_s))
+                is_busy = await (
+                    liveness_checks[0] if liveness_checks else self._is_server_responsive(registration, half_s)
+                )
             elif error.code() is grpc.StatusCode.UNAVAILABLE:
-                answer = LoadAnswer.UNREACHABLE
+                answer = LoadPollResult.UNREACHABLE
             elif error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
                 is_busy = True
         else:
-            self._listener.load_reported(registration, _report(response))
+            self._listener.on_load_reported(registration, _to_load_report(response))
         finally:
             timer.cancel()
             for liveness_check in liveness_checks:
                 liveness_check.cancel()
-        effects = self._schedule.answered(registration, answer, reason=reason, is_busy=is_busy, now=self._loop.time())
-        self._perform(effects)
+        effects = self._schedule.on_poll_ended(
+            registration, answer, reason=reason, is_busy=is_busy, now=self._loop.time()
+        )
+        self._perform_effects(effects)
 
-    async def _report_load(self, calls: _OpenCalls) -> load_reporting_pb2.LoadReportResponse:
+    async def _call_report_load(self, calls: _OpenCalls) -> load_reporting_pb2.LoadReportResponse:
         return await calls.server.stub.ReportLoad(calls.request, timeout=self._response_timeout_s)
 
-    def _reason(self, registration: Registration, calls: _OpenCalls, error: grpc.aio.AioRpcError) -> str:
-        if (cause := connection_failure(calls.server.channel, error)) is not None:
-            return f"no connection to {registration.location.address}: {brief(cause)}"
+    def _describe_rpc_error(self, registration: Registration, calls: _OpenCalls, error: grpc.aio.AioRpcError) -> str:
+        if (cause := explain_connection_failure(calls.server.channel, error)) is not None:
+            return f"no connection to {registration.location.address}: {to_printable_line(cause)}"
         match error.code():
             case grpc.StatusCode.DEADLINE_EXCEEDED:
                 return f"no load report within {self._response_timeout_s:g} s"
@@ -285,30 +294,30 @@ class LoadWatch:
                 return f'the server does not report the load of service "{registration.location.service_name}"'
             case grpc.StatusCode.UNAVAILABLE:
                 address = registration.location.address
-                return f"no load report over the connection to {address}: {brief(error.details())}"
+                return f"no load report over the connection to {address}: {to_printable_line(error.details())}"
             case code:
-                return f"ReportLoad failed: {code.name}: {brief(error.details())}"
+                return f"ReportLoad failed: {code.name}: {to_printable_line(error.details())}"
 
 
-async def _never_answers(_registration: Registration, _timeout_s: float) -> bool:
+async def _assume_hung(_registration: Registration, _timeout_s: float) -> bool:
     return False
 
 
-def _orca_load(raw: bytes) -> OrcaLoad | None:
+def _decode_orca_load(raw: bytes) -> OrcaLoad | None:
     try:
         report = orca_pb2.OrcaLoadReport.FromString(raw)
     except DecodeError:
         return None
-    return orca_load_from_wire(
+    return parse_orca_load(
         application_utilization=report.application_utilization,
         cpu_utilization=report.cpu_utilization,
         calls_per_s=report.rps_fractional,
     )
 
 
-def _report(response: load_reporting_pb2.LoadReportResponse) -> LoadReport:
+def _to_load_report(response: load_reporting_pb2.LoadReportResponse) -> LoadReport:
     stats = response.server_stats
-    return load_report_from_wire(
+    return parse_load_report(
         timestamp_ticks=response.timestamp_ticks,
         known_load_rate=response.known_load_rate,
         request_capacity=stats.request_capacity,

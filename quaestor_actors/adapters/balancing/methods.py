@@ -1,6 +1,6 @@
 """How the balancer's gRPC server runs its methods: quick ones on gRPC's own thread, streams on threads of their own.
 
-gRPC's synchronous server has one thread that hears of everything. It passes each call to a pool, where a thread waits
+gRPC's synchronous server has one thread that receives all events. It passes each call to a pool, where a thread waits
 for the request's message and answers. These switches between threads take several times as long as a quick answer.
 """
 
@@ -17,24 +17,27 @@ from typing import Any, Final, NamedTuple
 import grpc
 from google.protobuf.message import DecodeError
 
-NO_MESSAGE: Final = "the request is not a message of this method"
+UNDECODABLE_REQUEST_DETAILS: Final = "the request is not a message of this method"
 """The details of the status INVALID_ARGUMENT for a request that cannot be decoded."""
 
 _UNDECODABLE: Final = object()
-"""Replaces a request that cannot be decoded, until its method refuses it."""
+"""The placeholder for a request that cannot be decoded, until its method refuses it."""
 
 log = logging.getLogger(__name__)
 
-Gate = Callable[[Callable[[], None], Any], None]
-"""Gets a function that answers a request, and the request if it is known by then. It runs the function at once, or
-later on any thread, and must not block."""
+RequestGate = Callable[[Callable[[], None], Any], None]
+"""A function that decides when a request is answered.
 
-_ENDED: Final = Future[None]()
-_ENDED.set_result(None)
+It gets the function that answers, and the request if it is known by then. It runs that function at once, or later on
+any thread, and must not block.
+"""
+
+_DONE_FUTURE: Final = Future[None]()
+_DONE_FUTURE.set_result(None)
 
 
-class _Internals(NamedTuple):
-    """What `OnArrival` needs of gRPC's own code, which is no public interface."""
+class _GrpcInternals(NamedTuple):
+    """The private parts of gRPC's own code that `InlineExecutor` needs."""
 
     receive_message: Callable[..., Callable[[Any], Any]]
     is_active: Callable[[Any], bool]
@@ -42,8 +45,8 @@ class _Internals(NamedTuple):
     operation: Callable[[int], Any]
 
 
-def _internals() -> _Internals | None:
-    """Return them, or None if this version of gRPC has others."""
+def _load_grpc_internals() -> _GrpcInternals | None:
+    """Return the needed private parts of gRPC, or None if this version of gRPC has different ones."""
     runs = ("rpc_event", "state", "behavior", "argument_thunk", "request_deserializer", "response_serializer")
     expected = {
         "_unary_response_in_pool": runs,
@@ -58,34 +61,34 @@ def _internals() -> _Internals | None:
         token, operation = server.__dict__["_RECEIVE_MESSAGE_TOKEN"], server.cygrpc.ReceiveMessageOperation
     except (ImportError, AttributeError, KeyError):
         return None
-    return _Internals(receive_message, is_active, token, operation) if found == expected else None
+    return _GrpcInternals(receive_message, is_active, token, operation) if found == expected else None
 
 
-_GRPC = _internals()
+_GRPC_INTERNALS = _load_grpc_internals()
 
-_ARGUMENTS = 7
-"""What gRPC passes on to the function that it gives to a pool: another function, and its six arguments."""
+_GRPC_SUBMIT_ARGUMENT_COUNT = 7
+"""The number of arguments that gRPC submits with a function: another function, and its six arguments."""
 
 
-class OnArrival(ThreadPoolExecutor):
-    """Runs methods with one request as soon as it has arrived, on the thread on which gRPC hears of it.
+class InlineExecutor(ThreadPoolExecutor):
+    """Runs a unary method as soon as its request has arrived, on the thread on which gRPC receives events.
 
-    Such a method must not block, because gRPC hears of nothing else meanwhile.
+    Such a method must not block, because gRPC receives nothing else meanwhile.
 
     For this, it has to know what gRPC passes to a pool, which is no public interface. With a version of gRPC that has
     another one, the methods run on this pool's threads: everything works, but each answer takes longer.
     """
 
-    def __init__(self, gate: Gate | None = None) -> None:
+    def __init__(self, gate: RequestGate | None = None) -> None:
         """Start no thread. A request passes the gate before its method runs."""
         super().__init__(thread_name_prefix="answer")
         self._gate = gate
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Ask for the message of a call. `fn` runs the first of the other arguments in the call's context."""
-        if (grpc_own := _GRPC) is None or len(args) != _ARGUMENTS:
-            self._pass(lambda: super(OnArrival, self).submit(fn, *args, **kwargs), None)
-            return _ENDED
+        if (grpc_own := _GRPC_INTERNALS) is None or len(args) != _GRPC_SUBMIT_ARGUMENT_COUNT:
+            self._run_through_gate(lambda: super(InlineExecutor, self).submit(fn, *args, **kwargs), None)
+            return _DONE_FUTURE
         run, rpc_event, state, behaviour, _, decode, encode = args
         receive = grpc_own.receive_message(state, rpc_event.call, decode)
         message: Any = None
@@ -95,29 +98,29 @@ class OnArrival(ThreadPoolExecutor):
             if grpc_own.is_active(state):
                 fn(run, rpc_event, state, behaviour, lambda: message, decode, encode)
 
-        def received(event: Any) -> Any:
+        def on_received(event: Any) -> Any:
             nonlocal message
             ended = receive(event)
             message, state.request = state.request, None
             if message is not None:
-                self._pass(answer, message)
+                self._run_through_gate(answer, message)
             elif grpc_own.is_active(state):
                 # The client ended the call without a message. gRPC knows how to refuse that.
-                super(OnArrival, self).submit(fn, *args)
+                super(InlineExecutor, self).submit(fn, *args)
             return ended
 
         state.due.add(grpc_own.token)
-        rpc_event.call.start_server_batch((grpc_own.operation(0),), received)
-        return _ENDED
+        rpc_event.call.start_server_batch((grpc_own.operation(0),), on_received)
+        return _DONE_FUTURE
 
-    def _pass(self, function: Callable[[], Any], request: Any) -> None:
+    def _run_through_gate(self, function: Callable[[], Any], request: Any) -> None:
         if self._gate is None:
             function()
         else:
             self._gate(function, request)
 
 
-class OwnThreads(ThreadPoolExecutor):
+class ThreadPerCallExecutor(ThreadPoolExecutor):
     """Runs each function on a new thread, which does not keep the process from ending.
 
     It is a pool only because gRPC asks for one.
@@ -130,10 +133,10 @@ class OwnThreads(ThreadPoolExecutor):
         except RuntimeError as error:
             # An exception here would end the server.
             log.warning("a client gets no answer: %s", error)
-        return _ENDED
+        return _DONE_FUTURE
 
 
-class Method:
+class MethodBehavior:
     """A method's function. gRPC finds by its attributes how to run it; a bound method cannot have any."""
 
     def __init__(self, function: Callable[..., Any], threads: ThreadPoolExecutor, *, pushes: bool = False) -> None:
@@ -153,19 +156,19 @@ def add_methods(server: grpc.Server, service: str, handlers: dict[str, grpc.RpcM
     server.add_registered_method_handlers(service, handlers)
 
 
-def decoder(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+def make_safe_decoder(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
     """Return a decoder that never fails. gRPC would answer INTERNAL, and log a traceback for each such request."""
 
-    def decode_or_tell(raw: bytes) -> Any:
+    def decode_or_flag(raw: bytes) -> Any:
         try:
             return decode(raw)
         except DecodeError:
             return _UNDECODABLE
 
-    return decode_or_tell
+    return decode_or_flag
 
 
 def refuse_undecodable(request: Any, context: grpc.ServicerContext) -> None:
     """End the call if its request could not be decoded."""
     if request is _UNDECODABLE:
-        context.abort(grpc.StatusCode.INVALID_ARGUMENT, NO_MESSAGE)
+        context.abort(grpc.StatusCode.INVALID_ARGUMENT, UNDECODABLE_REQUEST_DETAILS)

@@ -18,12 +18,12 @@ from typing import Any, Final
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import (
     Candidate,
+    IncrementalOrder,
     KeyedRanking,
     LeastLoaded,
     OrderChange,
-    Original,
+    OriginalRanking,
     Ranking,
-    StandingOrder,
 )
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
@@ -34,21 +34,24 @@ CONFIG_KEY: Final = "loadBalancerConfig.ranking"
 
 LEAST_LOADED: Final = "least_loaded"
 ORIGINAL: Final = "original"
-BUILT_IN: Final = (LEAST_LOADED, ORIGINAL)
+BUILT_IN_RANKINGS: Final = (LEAST_LOADED, ORIGINAL)
 """The built-in rankings. Entry points cannot use these names."""
 
-_TRIAL: Final = tuple(
+_TEST_CANDIDATES: Final = tuple(
     Candidate(
         location=Location(service_name="Worker", host_name=host, port=port),
         report=LoadReport(request_capacity=10, current_requests=requests, known_load_rate=rate),
     )
     for host, port, requests, rate in (("a", 1, 9, 0.1), ("b", 1, 5, None), ("c", 1, 2, 0.5), ("c", 2, 2, 0.5))
 )
-"""Finds rankings that are not a total order. The first three candidates form a circle if a ranking compares rates where
-both have one, and requests otherwise. The last two have equal loads, and a ranking must decide between them, too."""
+"""The candidates that expose a ranking that is not a total order.
 
-NO_MODULE = 3
-"""The exit code of a trial whose module does not exist."""
+The first three form a cycle if a ranking compares rates where both have one, and requests otherwise. The last two have
+equal loads, and a ranking must decide between them, too.
+"""
+
+NO_MODULE_EXIT_CODE = 3
+"""The exit code of the checking process if the ranking's module does not exist."""
 
 _log = logging.getLogger(__name__)
 
@@ -68,18 +71,18 @@ def load_ranking(name: str, *, recently_used_timeout_s: float, seed: int = 0) ->
     if name == LEAST_LOADED:
         return LeastLoaded(recently_used_timeout_s=recently_used_timeout_s, seed=seed)
     if name == ORIGINAL:
-        return Original(recently_used_timeout_s=recently_used_timeout_s)
-    factory = _by_path(name) if ":" in name else _by_entry_point(name)
+        return OriginalRanking(recently_used_timeout_s=recently_used_timeout_s)
+    factory = _load_by_import_path(name) if ":" in name else _load_by_entry_point(name)
     try:
         ranking = factory()
     except (Exception, SystemExit) as error:
-        raise _unusable(f"{name} cannot be made without arguments: {_brief(error)}") from error
-    _try_out(name, ranking)
+        raise _build_config_error(f"{name} cannot be made without arguments: {_summarize_exception(error)}") from error
+    _validate_ranking(name, ranking)
     usable: Ranking = ranking
     return usable
 
 
-def ranking_of(spec: BalancerSpec, *, seed: int = 0) -> Ranking:
+def load_ranking_or_default(spec: BalancerSpec, *, seed: int = 0) -> Ranking:
     """Return the ranking that the specification names, or `LeastLoaded` if it cannot be loaded any more.
 
     The ranking was usable when the configuration was read. If its package was removed since, the balancer should use
@@ -97,96 +100,105 @@ def ranking_of(spec: BalancerSpec, *, seed: int = 0) -> Ranking:
         return LeastLoaded(recently_used_timeout_s=timeout_s, seed=seed)
 
 
-def _by_path(name: str) -> Callable[[], Any]:
+def _load_by_import_path(name: str) -> Callable[[], Any]:
     module_name, _, attribute = name.partition(":")
     try:
         module = import_module(module_name)
     except ModuleNotFoundError as error:
         if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
             remedy = "install it beside quaestor-actors, or add its directory to PYTHONPATH"
-            raise _unusable(f"there is no module {error.name}; {remedy}", may_pass=True) from error
-        raise _unusable(f"{module_name} cannot be imported: {_brief(error)}") from error
+            raise _build_config_error(f"there is no module {error.name}; {remedy}", may_pass=True) from error
+        raise _build_config_error(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
     except (Exception, SystemExit) as error:
-        raise _unusable(f"{module_name} cannot be imported: {_brief(error)}") from error
+        raise _build_config_error(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
     try:
-        return _callable(name, reduce(getattr, attribute.split("."), module))
+        return _require_callable(name, reduce(getattr, attribute.split("."), module))
     except AttributeError as error:
         public = [each for each, value in vars(module).items() if isinstance(value, type) and not each.startswith("_")]
-        raise _unusable(f"{module_name} has no {attribute}{_hint(attribute, public)}") from error
+        raise _build_config_error(
+            f"{module_name} has no {attribute}{_suggest_close_name(attribute, public)}"
+        ) from error
 
 
-def _by_entry_point(name: str) -> Callable[[], Any]:
+def _load_by_entry_point(name: str) -> Callable[[], Any]:
     # This imports the e-mail package: 2 MB in each actor, which few configurations need.
     from importlib.metadata import entry_points  # noqa: PLC0415
 
     installed = {point.name: point for point in entry_points(group=ENTRY_POINT_GROUP)}
     if name not in installed:
-        known = (*BUILT_IN, *sorted(installed))
-        remedy = _hint(name, known) or f" (known are {', '.join(known)}; or use package.module:Class)"
-        raise _unusable(f"there is no ranking {name}{remedy}")
+        known = (*BUILT_IN_RANKINGS, *sorted(installed))
+        remedy = _suggest_close_name(name, known) or f" (known are {', '.join(known)}; or use package.module:Class)"
+        raise _build_config_error(f"there is no ranking {name}{remedy}")
     point = installed[name]
     try:
         found = point.load()
     except (Exception, SystemExit) as error:
-        raise _unusable(f"the entry point {name} ({point.value}) cannot be loaded: {_brief(error)}") from error
-    return _callable(name, found)
+        raise _build_config_error(
+            f"the entry point {name} ({point.value}) cannot be loaded: {_summarize_exception(error)}"
+        ) from error
+    return _require_callable(name, found)
 
 
-def _callable(name: str, found: Any) -> Callable[[], Any]:
+def _require_callable(name: str, found: Any) -> Callable[[], Any]:
     if not callable(found):
-        raise _unusable(f"{name} is not a class; name a class, or a function without arguments that returns a ranking")
+        raise _build_config_error(
+            f"{name} is not a class; name a class, or a function without arguments that returns a ranking"
+        )
     factory: Callable[[], Any] = found
     return factory
 
 
-def _try_out(name: str, ranking: Any) -> None:
+def _validate_ranking(name: str, ranking: Any) -> None:
     if not callable(getattr(ranking, "rank", None)):
-        raise _unusable(f"{name} has no method rank(candidates, *, now)")
+        raise _build_config_error(f"{name} has no method rank(candidates, *, now)")
     try:
-        answers = [list(ranking.rank(list(each), now=0.0)) for each in permutations(_TRIAL)]
+        answers = [list(ranking.rank(list(each), now=0.0)) for each in permutations(_TEST_CANDIDATES)]
         if isinstance(ranking, KeyedRanking):
-            answers.append(_kept(ranking))
+            answers.append(_rank_incrementally(ranking))
     except (Exception, SystemExit) as error:
-        raise _unusable(f"{name} cannot rank four locations: {_brief(error)}") from error
-    if any(len(answer) != len(_TRIAL) or any(each not in answer for each in _TRIAL) for answer in answers):
-        raise _unusable(f"{name} does not return the candidates that it was given")
+        raise _build_config_error(f"{name} cannot rank four locations: {_summarize_exception(error)}") from error
+    if any(
+        len(answer) != len(_TEST_CANDIDATES) or any(each not in answer for each in _TEST_CANDIDATES)
+        for answer in answers
+    ):
+        raise _build_config_error(f"{name} does not return the candidates that it was given")
     if any(answer != answers[0] for answer in answers):
-        raise _unusable(
+        raise _build_config_error(
             f"{name} is not a total order: it ranks the same four locations differently in another sequence"
         )
 
 
-def _kept(ranking: KeyedRanking) -> list[Candidate]:
-    order = StandingOrder(ranking)
-    order.update([OrderChange(candidate.location, candidate) for candidate in _TRIAL], now=0.0)
-    return order.best(0, now=0.0)
+def _rank_incrementally(ranking: KeyedRanking) -> list[Candidate]:
+    order = IncrementalOrder(ranking)
+    order.update([OrderChange(candidate.location, candidate) for candidate in _TEST_CANDIDATES], now=0.0)
+    return order.list_best(0, now=0.0)
 
 
-def _hint(word: str, known: Iterable[str]) -> str:
+def _suggest_close_name(word: str, known: Iterable[str]) -> str:
     close = get_close_matches(word, list(known), n=1)
     return f" (did you mean {close[0]}?)" if close else ""
 
 
-def _brief(error: BaseException) -> str:
+def _summarize_exception(error: BaseException) -> str:
     first_line = str(error).partition("\n")[0][:200]
     return f"{type(error).__name__}: {first_line}" if first_line else type(error).__name__
 
 
-def _unusable(message: str, *, may_pass: bool = False) -> ConfigError:
-    fault = ConfigFault(file="", line=0, column=0, path=CONFIG_KEY, message=message, may_pass=may_pass)
-    return ConfigError((fault,))
+def _build_config_error(message: str, *, may_pass: bool = False) -> ConfigError:
+    problem = ConfigFault(file="", line=0, column=0, path=CONFIG_KEY, message=message, may_pass=may_pass)
+    return ConfigError((problem,))
 
 
 def main(arguments: list[str]) -> int:
     """Try out the ranking that the only argument names; return 0 if it is usable.
 
-    Otherwise write the reason to standard error. Return `NO_MODULE` if the reason may be temporary, like a disk that is
-    mounted late, else 1.
+    Otherwise write the reason to standard error. Return `NO_MODULE_EXIT_CODE` if the reason may be temporary, like a
+    disk that is mounted late, else 1.
     """
     (name,) = arguments
     try:
         load_ranking(name, recently_used_timeout_s=0.0)
     except ConfigError as error:
         sys.stderr.write(f"\n{error.faults[0].message}\n")
-        return NO_MODULE if error.may_pass else 1
+        return NO_MODULE_EXIT_CODE if error.may_pass else 1
     return 0

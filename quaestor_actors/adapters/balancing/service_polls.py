@@ -7,40 +7,42 @@ from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.ejection import Calls
-from quaestor_actors.core.balancing.live_view import LiveView, usable_entries
-from quaestor_actors.core.balancing.traffic import ClientReport, Service, Traffic
+from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.balancing.live_view import LiveView, list_usable_entries
+from quaestor_actors.core.balancing.traffic import ClientReport, ServiceKey, TrafficTracker
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
-from quaestor_actors.core.xds.names import resource_name
+from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollServiceResponse
 
 HOLD_S = 1.0
 QUIET_HOLD_S = 3.0
-"""The longest time for which a request waits; the next one brings the client's next report. The second is for a service
-of which nobody needs current loads: each request costs a Python client as much as several calls."""
+"""The longest wait of a request for a service of which nobody needs current loads; else it is `HOLD_S`.
 
-REUSE_S = 0.05
-"""The loads in a response are good enough for other clients for this long."""
+The next request brings the client's next report. Each request costs a Python client as much as several calls.
+"""
+
+RESPONSE_CACHE_S = 0.05
+"""The seconds for which the loads in a response are good enough for other clients."""
 
 Reply = Callable[[bytes], None]
 
 
-class _Response(NamedTuple):
+class _CachedPollResponse(NamedTuple):
     version: str
-    encoded: bytes
+    encoded_message: bytes
     hold_s: float
 
 
 class ServicePolls:
-    """The waiting requests. Call all methods on the loop."""
+    """The `PollService` requests that wait for a change. Call all methods on the loop."""
 
     def __init__(
         self,
         spec: BalancerSpec,
         *,
         view: Callable[[], LiveView],
-        traffic: Traffic,
+        traffic: TrafficTracker,
         on_report: Callable[[ClientReport], None],
         has_own_ranking: bool,
     ) -> None:
@@ -50,76 +52,76 @@ class ServicePolls:
         self._traffic = traffic
         self._on_report = on_report
         self._has_own_ranking = has_own_ranking
-        self._waiting: dict[Service, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
-        """Each with the version that its client has."""
-        self._responses: dict[Service, _Response] = {}
-        self._changed: set[Service] = set()
+        self._waiting_replies: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
+        """The waiting replies by service, each with the version that its client has, and its timer."""
+        self._responses: dict[ServiceKey, _CachedPollResponse] = {}
+        self._changed_services: set[ServiceKey] = set()
 
-    def take(self, request: PollServiceRequest, reply: Reply) -> None:
-        """Take the client's report, and reply when there is something new."""
+    def handle_poll(self, request: PollServiceRequest, reply: Reply) -> None:
+        """Pass on the client's report, and reply when there is something new."""
         service = request.scope, request.service_name
         if request.client_id:
             self._on_report(self._read_report(request))
-        if (response := self._find_response(service)).version != request.version:
-            reply(response.encoded)
+        if (response := self._get_cached_response(service)).version != request.version:
+            reply(response.encoded_message)
             return
-        timer = asyncio.get_running_loop().call_later(response.hold_s, self._release, service, reply)
-        self._waiting.setdefault(service, {})[reply] = request.version, timer
+        timer = asyncio.get_running_loop().call_later(response.hold_s, self._release_poll, service, reply)
+        self._waiting_replies.setdefault(service, {})[reply] = request.version, timer
 
-    def refresh(self, services: Iterable[Service]) -> None:
-        """Check services that may have changed, when the present event has been handled."""
+    def refresh(self, services: Iterable[ServiceKey]) -> None:
+        """Check services that may have changed, when the current event has been handled."""
         for service in services:
             self._responses.pop(service, None)
-            if service in self._waiting:
-                if not self._changed:
+            if service in self._waiting_replies:
+                if not self._changed_services:
                     asyncio.get_running_loop().call_soon(self._release_changed)
-                self._changed.add(service)
+                self._changed_services.add(service)
 
     def release_all(self) -> None:
         """Reply to all requests, so that none delays a stop."""
-        for service, replies in list(self._waiting.items()):
+        for service, replies in list(self._waiting_replies.items()):
             for reply in list(replies):
-                self._release(service, reply)
+                self._release_poll(service, reply)
 
     def _release_changed(self) -> None:
-        changed, self._changed = self._changed, set()
+        changed, self._changed_services = self._changed_services, set()
         for service in changed:
-            for reply, (version, _) in list(self._waiting.get(service, {}).items()):
-                if version != self._find_response(service).version:
-                    self._release(service, reply)
+            for reply, (version, _) in list(self._waiting_replies.get(service, {}).items()):
+                if version != self._get_cached_response(service).version:
+                    self._release_poll(service, reply)
 
-    def _release(self, service: Service, reply: Reply) -> None:
-        replies = self._waiting[service]
+    def _release_poll(self, service: ServiceKey, reply: Reply) -> None:
+        replies = self._waiting_replies[service]
         replies.pop(reply)[1].cancel()
         if not replies:
-            del self._waiting[service]
-        reply(self._find_response(service).encoded)
+            del self._waiting_replies[service]
+        reply(self._get_cached_response(service).encoded_message)
 
     def _read_report(self, request: PollServiceRequest) -> ClientReport:
         service = request.scope, request.service_name
         known = self._view().services.get(service, ()) if request.calls else ()
         locations = {(each.host_name, each.port): each for each in known}
-        calls: dict[Location, Calls] = {}
+        calls: dict[Location, CallCounts] = {}
         running: dict[Location, int] = {}
         for counts in request.calls:
             if (location := locations.get((counts.host_name, counts.port))) is not None:
-                calls[location], running[location] = Calls(counts.ended, counts.failed), counts.running
+                calls[location], running[location] = CallCounts(counts.ended, counts.failed), counts.running
         return ClientReport(request.client_id, service, calls, running)
 
-    def _find_response(self, service: Service) -> _Response:
+    def _get_cached_response(self, service: ServiceKey) -> _CachedPollResponse:
         if (response := self._responses.get(service)) is None:
             response = self._responses[service] = self._make_response(service)
-            asyncio.get_running_loop().call_later(REUSE_S, self._responses.pop, service, None)
+            asyncio.get_running_loop().call_later(RESPONSE_CACHE_S, self._responses.pop, service, None)
         return response
 
-    def _make_response(self, service: Service) -> _Response:
-        spec, shares = self._spec.find_service(resource_name(*service)), self._traffic.find_shares(service)
+    def _make_response(self, service: ServiceKey) -> _CachedPollResponse:
+        spec, shares = self._spec.find_service(build_resource_name(*service)), self._traffic.find_shares(service)
         message = PollServiceResponse(
             affinity_key=spec.affinity_key or "",
             same_host_first=spec.same_host_first,
             has_own_ranking=self._has_own_ranking,
         )
-        entries = usable_entries(self._view(), scope=service[0], service_name=service[1])
+        entries = list_usable_entries(self._view(), scope=service[0], service_name=service[1])
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
         loads = [self._traffic.estimate_load(location) for location in locations]
         for location, load in zip(locations, loads, strict=True):
@@ -140,4 +142,4 @@ class ServicePolls:
                 member.started = load.started_requests
         has_loads = any(each.reports_load or each.HasField("load_rate") for each in message.members)
         is_quiet = not (has_loads or shares or spec.same_host_first or spec.request_capacity)
-        return _Response(message.version, message.SerializeToString(), QUIET_HOLD_S if is_quiet else HOLD_S)
+        return _CachedPollResponse(message.version, message.SerializeToString(), QUIET_HOLD_S if is_quiet else HOLD_S)

@@ -9,53 +9,53 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
-from quaestor_actors.adapters.connections.server_connection import brief
-from quaestor_actors.adapters.connections.tcp import addresses_behind, cause_of, connection
+from quaestor_actors.adapters.connections.server_connection import to_printable_line
+from quaestor_actors.adapters.connections.tcp import describe_connection_error, open_tcp_connection, resolve_host_name
 
-FRESH_S = 30.0
-"""An address counts for this long. Then the next question gets it once more, and starts another look."""
+ADDRESS_TTL_S = 30.0
+"""The seconds for which an address is fresh. The next request then gets it once more, and starts a lookup."""
 
-RETRY_S = 1.0
-"""The same for a name without a usable address."""
+FAILED_LOOKUP_TTL_S = 1.0
+"""The seconds after which a name without a usable address is looked up again."""
 
-UNUSED_S = 600.0
-"""An address that was not looked up for this long is forgotten: members without fixed ports take new ones for ever."""
+FORGET_UNUSED_AFTER_S = 600.0
+"""The seconds without a lookup after which an address is dropped. Members keep taking new free ports."""
 
-LOOKS_AT_ONCE = 32
-"""Each may take a thread. A name service that is dead blocks them for many seconds."""
+MAX_CONCURRENT_LOOKUPS = 32
+"""The most lookups at the same time. Each may take a thread, which a dead name service blocks for long."""
 
 CONNECT_TIMEOUT_S = 1.0
-"""The limit for each address of a name that has several."""
+"""The connect timeout for each address of a name that has several."""
 
 _log = logging.getLogger(__name__)
 
-_Server = tuple[str, int]
+_HostAndPort = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Look:
-    """The result of one look."""
+class _LookupResult:
+    """The result of one lookup."""
 
     address: str = ""
-    """Empty: there is none."""
+    """The IP address; empty: there is none."""
     failure: str = ""
-    """Why there is no new address."""
+    """The reason why there is no new address."""
     ended_at: float
 
-    def is_due(self, now: float) -> bool:
-        """Whether it is time for another look."""
-        return now >= self.ended_at + (RETRY_S if self.failure else FRESH_S)
+    def is_stale(self, now: float) -> bool:
+        """Return whether it is time for another lookup."""
+        return now >= self.ended_at + (FAILED_LOOKUP_TTL_S if self.failure else ADDRESS_TTL_S)
 
 
-class Addresses:
+class AddressResolver:
     """Finds and remembers the address at which a server answers. Belongs to one asyncio loop."""
 
     def __init__(self) -> None:
         """Begin without addresses."""
-        self._looks: dict[_Server, _Look] = {}
-        """The last look at each server, oldest first."""
-        self._looking: dict[_Server, asyncio.Task[_Look]] = {}
-        self._turns = asyncio.Semaphore(LOOKS_AT_ONCE)
+        self._results: dict[_HostAndPort, _LookupResult] = {}
+        """The result of the last lookup of each server, oldest first."""
+        self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_LookupResult]] = {}
+        self._lookup_slots = asyncio.Semaphore(MAX_CONCURRENT_LOOKUPS)
 
     async def resolve(self, host_name: str, port: int) -> str:
         """Return the IP address of a location as a literal.
@@ -67,61 +67,70 @@ class Addresses:
         Raises:
             OSError: There is no usable address; its text is the reason. The next question after a second tries again.
         """
-        if address := self.known(host_name, port):
+        if address := self.resolve_cached(host_name, port):
             return address
         server = host_name, port
-        # The other callers go on to wait if this one is cancelled.
-        look = await asyncio.shield(self._looking[server]) if server in self._looking else self._looks[server]
-        if not look.address:
-            raise OSError(look.failure)
-        return look.address
+        # The other callers keep waiting if this one is cancelled.
+        result = (
+            await asyncio.shield(self._lookup_tasks[server]) if server in self._lookup_tasks else self._results[server]
+        )
+        if not result.address:
+            raise OSError(result.failure)
+        return result.address
 
-    def known(self, host_name: str, port: int) -> str | None:
-        """Return what `resolve` returns without waiting; None: it would wait, or fail."""
-        if is_literal(host_name):
+    def resolve_cached(self, host_name: str, port: int) -> str | None:
+        """Return the address if `resolve` would return it without waiting, else None."""
+        if is_ip_literal(host_name):
             return host_name
         server = host_name, port
-        look = self._looks.get(server)
-        if server not in self._looking and (look is None or look.is_due(asyncio.get_running_loop().time())):
-            self._looking[server] = asyncio.create_task(self._look(server, look))
-        return None if look is None else look.address or None
+        result = self._results.get(server)
+        if server not in self._lookup_tasks and (result is None or result.is_stale(asyncio.get_running_loop().time())):
+            self._lookup_tasks[server] = asyncio.create_task(self._look_up(server, result))
+        return None if result is None else result.address or None
 
     def forget(self, host_name: str, port: int) -> None:
-        """Let the next question wait for a new look. Call this when the server was lost: it may come back elsewhere."""
-        self._looks.pop((host_name, port), None)
-        self._looking.pop((host_name, port), None)
+        """Make the next request wait for a new lookup. Call this for a lost server: it may come back elsewhere."""
+        self._results.pop((host_name, port), None)
+        self._lookup_tasks.pop((host_name, port), None)
 
-    async def _look(self, server: _Server, former: _Look | None) -> _Look:
+    async def _look_up(self, server: _HostAndPort, previous: _LookupResult | None) -> _LookupResult:
         loop, (host_name, port) = asyncio.get_running_loop(), server
         try:
-            async with self._turns:
-                look = _Look(address=await _answering_address(host_name, port), ended_at=loop.time())
+            async with self._lookup_slots:
+                result = _LookupResult(address=await _find_accepting_address(host_name, port), ended_at=loop.time())
         except OSError as error:
-            look = _Look(
-                address="" if former is None else former.address, failure=cause_of(error), ended_at=loop.time()
+            result = _LookupResult(
+                address="" if previous is None else previous.address,
+                failure=describe_connection_error(error),
+                ended_at=loop.time(),
             )
-            if former is None or former.failure != look.failure:
-                _log.warning("no usable address of the host %s for port %d: %s", brief(host_name), port, look.failure)
-        if self._looking.get(server) is asyncio.current_task():
-            del self._looking[server]
-            self._looks.pop(server, None)
-            self._looks[server] = look
-            self._forget_unused(look.ended_at)
-        return look
+            if previous is None or previous.failure != result.failure:
+                _log.warning(
+                    "no usable address of the host %s for port %d: %s",
+                    to_printable_line(host_name),
+                    port,
+                    result.failure,
+                )
+        if self._lookup_tasks.get(server) is asyncio.current_task():
+            del self._lookup_tasks[server]
+            self._results.pop(server, None)
+            self._results[server] = result
+            self._forget_unused(result.ended_at)
+        return result
 
     def _forget_unused(self, now: float) -> None:
-        while self._looks[oldest := next(iter(self._looks))].ended_at < now - UNUSED_S:
-            del self._looks[oldest]
+        while self._results[oldest := next(iter(self._results))].ended_at < now - FORGET_UNUSED_AFTER_S:
+            del self._results[oldest]
 
 
-async def _answering_address(host_name: str, port: int) -> str:
-    found = [address for _, address in await addresses_behind(host_name)]
+async def _find_accepting_address(host_name: str, port: int) -> str:
+    found = [address for _, address in await resolve_host_name(host_name)]
     if len(found) == 1:
         return found[0]
     first_error: OSError | None = None
     for address in found:
         try:
-            async with AwakeTimeout(CONNECT_TIMEOUT_S), connection(address, port):
+            async with AwakeTimeout(CONNECT_TIMEOUT_S), open_tcp_connection(address, port):
                 return address
         except TimeoutError:
             first_error = first_error or OSError(f"{address} does not answer within {CONNECT_TIMEOUT_S:g} s")
@@ -131,7 +140,7 @@ async def _answering_address(host_name: str, port: int) -> str:
 
 
 @lru_cache(maxsize=4096)
-def is_literal(host_name: str) -> bool:
+def is_ip_literal(host_name: str) -> bool:
     """Return whether a host name is an IP address."""
     try:
         ipaddress.ip_address(host_name)

@@ -10,20 +10,20 @@ import asyncio
 from types import TracebackType
 from typing import Self
 
-NAPS = 4
-"""A time is split into this many parts."""
+SLEEP_SLICES = 4
+"""The number of slices into which a sleep is split."""
 
-LATE_S = 0.1
-"""A part does not count if it took longer than twice its length and this: the process was not running."""
+SLICE_TOLERANCE_S = 0.1
+"""The seconds by which a slice may exceed twice its length. After a longer one, the process was not running."""
 
 
 async def sleep_awake(seconds: float) -> None:
     """Sleep until this process has been running for this many seconds."""
-    loop, nap_s, left = asyncio.get_running_loop(), seconds / NAPS, NAPS
+    loop, slice_s, left = asyncio.get_running_loop(), seconds / SLEEP_SLICES, SLEEP_SLICES
     while left:
         began = loop.time()
-        await asyncio.sleep(nap_s)
-        if loop.time() - began < 2 * nap_s + LATE_S:
+        await asyncio.sleep(slice_s)
+        if loop.time() - began < 2 * slice_s + SLICE_TOLERANCE_S:
             left -= 1
 
 
@@ -34,13 +34,13 @@ class AwakeTimeout:
         """Set the timeout; it starts with the block."""
         self._seconds = seconds
         self._timeout = asyncio.timeout(None)
-        self._running_out: asyncio.Task[None] | None = None
+        self._countdown_task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
         """Start the timeout."""
         await self._timeout.__aenter__()
-        self._running_out = asyncio.create_task(sleep_awake(self._seconds))
-        self._running_out.add_done_callback(self._has_run_out)
+        self._countdown_task = asyncio.create_task(sleep_awake(self._seconds))
+        self._countdown_task.add_done_callback(self._on_countdown_done)
         return self
 
     async def __aexit__(
@@ -52,11 +52,11 @@ class AwakeTimeout:
 
     def end(self) -> None:
         """End the timeout; the rest of the block may take any time."""
-        if self._running_out is not None:
-            self._running_out.cancel()
-            self._running_out = None
+        if self._countdown_task is not None:
+            self._countdown_task.cancel()
+            self._countdown_task = None
 
-    def _has_run_out(self, waiting: asyncio.Task[None]) -> None:
+    def _on_countdown_done(self, waiting: asyncio.Task[None]) -> None:
         # Otherwise the block has just ended.
-        if self._running_out is waiting:
+        if self._countdown_task is waiting:
             self._timeout.reschedule(asyncio.get_running_loop().time())

@@ -1,7 +1,7 @@
 """Certificates for connections between hosts that share a cookie: the cookie alone makes them, so nobody issues any.
 
-Each host derives the same authority from the cookie, and has it sign a certificate with a key of its own. Only an owner
-of the cookie can make such a certificate. The authority's key is never written down.
+Each host derives the same CA from the cookie, and has it sign a certificate with a key of its own. Only an owner
+of the cookie can make such a certificate. The CA's key is never written down.
 
 `python -m quaestor_actors.adapters.connections.cookie_identity COOKIE_FILE ADDRESS...` prints an identity as JSON. The
 peers daemon runs this, because `cryptography` would take 8 MB of its memory.
@@ -29,33 +29,33 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec
 
 HOST_NAME = "quaestor"
-"""Each certificate is valid for this name, whatever the address of its host is."""
+"""The name for which each certificate is valid, whatever the address of its host is."""
 TIMEOUT_S = 20.0
 
-_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
+_CURVE_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The number of points of the curve. A private key is smaller."""
-_BEGIN = datetime(1970, 1, 1, tzinfo=UTC)
-_END = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""RFC 5280, 4.1.2.5: a certificate without an end. So no clock can be wrong, and the cookie alone ends its use."""
-_INFO = b"quaestor-actors authority between hosts 1"
+_NOT_VALID_BEFORE = datetime(1970, 1, 1, tzinfo=UTC)
+_NOT_VALID_AFTER = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+"""The date for "no expiry" (RFC 5280, 4.1.2.5). So no clock can be wrong; the cookie alone ends the use."""
+_HKDF_INFO = b"quaestor-actors authority between hosts 1"
 
 
-class Identity(NamedTuple):
-    """A certificate with its key, and the authority that has signed it. All are in PEM form."""
+class CookieIdentity(NamedTuple):
+    """A certificate with its key, and the certificate of the CA that has signed it. All are in PEM form."""
 
     authority: str
     certificate: str
     key: str
 
 
-def identity_from(cookie_file: str, addresses: Iterable[str]) -> Identity:
+def make_identity_in_subprocess(cookie_file: str, addresses: Iterable[str]) -> CookieIdentity:
     """Have another process make an identity.
 
     Raises:
         OperationError: the cookie cannot be used; the message says why.
     """
     command = [
-        *running_code.build_command("quaestor_actors.adapters.connections.cookie_identity"),
+        *running_code.build_module_command("quaestor_actors.adapters.connections.cookie_identity"),
         cookie_file,
         *addresses,
     ]
@@ -65,7 +65,7 @@ def identity_from(cookie_file: str, addresses: Iterable[str]) -> Identity:
         raise OperationError(f"cannot make a certificate from {cookie_file}: {error}") from error
     if done.returncode:
         raise OperationError(done.stderr.strip().rpartition("\n")[2])
-    return Identity(**json.loads(done.stdout))
+    return CookieIdentity(**json.loads(done.stdout))
 
 
 def list_own_addresses() -> set[str]:
@@ -76,7 +76,7 @@ def list_own_addresses() -> set[str]:
     return {each.address.partition("%")[0] for each in found if each.family in {socket.AF_INET, socket.AF_INET6}}
 
 
-def make_identity(cookie: bytes, addresses: Iterable[str]) -> Identity:
+def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
     """Return a new identity for this host.
 
     Args:
@@ -91,43 +91,43 @@ def make_identity(cookie: bytes, addresses: Iterable[str]) -> Identity:
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat  # noqa: PLC0415
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID  # noqa: PLC0415
 
-    def named(name: str) -> x509.Name:
+    def build_name(name: str) -> x509.Name:
         return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
 
-    curve, issuer = ec.SECP256R1(), named("quaestor cookie")
-    seed = int.from_bytes(HKDF(algorithm=SHA256(), length=48, salt=None, info=_INFO).derive(cookie))
-    authority_key = ec.derive_private_key(1 + seed % (_ORDER - 1), curve)
+    curve, issuer = ec.SECP256R1(), build_name("quaestor cookie")
+    seed = int.from_bytes(HKDF(algorithm=SHA256(), length=48, salt=None, info=_HKDF_INFO).derive(cookie))
+    ca_key = ec.derive_private_key(1 + seed % (_CURVE_ORDER - 1), curve)
     key = ec.generate_private_key(curve)
-    key_id = x509.SubjectKeyIdentifier.from_public_key(authority_key.public_key())
+    key_id = x509.SubjectKeyIdentifier.from_public_key(ca_key.public_key())
     both_ways = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-    authority = (
-        _builder(issuer, issuer, authority_key.public_key(), is_authority=True)
+    ca_certificate = (
+        _create_certificate_builder(issuer, issuer, ca_key.public_key(), is_ca=True)
         .add_extension(key_id, critical=False)
-        .sign(authority_key, SHA256())
+        .sign(ca_key, SHA256())
     )
     certificate = (
-        _builder(issuer, named(HOST_NAME), key.public_key(), is_authority=False)
+        _create_certificate_builder(issuer, build_name(HOST_NAME), key.public_key(), is_ca=False)
         .add_extension(both_ways, critical=False)
-        .add_extension(x509.SubjectAlternativeName(_names({HOST_NAME, *addresses})), critical=False)
+        .add_extension(x509.SubjectAlternativeName(_build_alternative_names({HOST_NAME, *addresses})), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id), critical=False)
-        .sign(authority_key, SHA256())
+        .sign(ca_key, SHA256())
     )
-    return Identity(
-        authority.public_bytes(Encoding.PEM).decode(),
+    return CookieIdentity(
+        ca_certificate.public_bytes(Encoding.PEM).decode(),
         certificate.public_bytes(Encoding.PEM).decode(),
         key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
     )
 
 
-def _builder(
-    issuer: x509.Name, subject: x509.Name, key: ec.EllipticCurvePublicKey, *, is_authority: bool
+def _create_certificate_builder(
+    issuer: x509.Name, subject: x509.Name, key: ec.EllipticCurvePublicKey, *, is_ca: bool
 ) -> x509.CertificateBuilder:
     from cryptography import x509  # noqa: PLC0415
 
     usage = x509.KeyUsage(
-        digital_signature=not is_authority,
-        key_cert_sign=is_authority,
-        crl_sign=is_authority,
+        digital_signature=not is_ca,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
         content_commitment=False,
         key_encipherment=False,
         data_encipherment=False,
@@ -141,14 +141,14 @@ def _builder(
         .subject_name(subject)
         .public_key(key)
         .serial_number(int.from_bytes(os.urandom(16)) | 1)
-        .not_valid_before(_BEGIN)
-        .not_valid_after(_END)
-        .add_extension(x509.BasicConstraints(ca=is_authority, path_length=0 if is_authority else None), critical=True)
+        .not_valid_before(_NOT_VALID_BEFORE)
+        .not_valid_after(_NOT_VALID_AFTER)
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=0 if is_ca else None), critical=True)
         .add_extension(usage, critical=True)
     )
 
 
-def _names(addresses: Iterable[str]) -> list[x509.GeneralName]:
+def _build_alternative_names(addresses: Iterable[str]) -> list[x509.GeneralName]:
     from cryptography import x509  # noqa: PLC0415
 
     found: list[x509.GeneralName] = []

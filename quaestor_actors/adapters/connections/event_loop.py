@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 STOP_DEADLINE_S = 5.0
-"""How long `stop` waits for the loop's tasks to end after they were cancelled."""
+"""The seconds that `stop` waits for the loop's tasks to end after they were cancelled."""
 
 
 class LoopThread:
@@ -28,7 +28,7 @@ class LoopThread:
     """
 
     def __init__(self, *, name: str, on_crash: Callable[[BaseException], None]) -> None:
-        """Take the settings; `start` starts the thread.
+        """Store the settings; `start` starts the thread.
 
         Args:
             name: The thread's name.
@@ -40,7 +40,7 @@ class LoopThread:
         self._on_crash = on_crash
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._stopping: asyncio.Event | None = None
+        self._stop_event: asyncio.Event | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -69,35 +69,35 @@ class LoopThread:
         """
         if self._thread is None or not self.is_running:
             return
-        self.post(self._stop)
+        self.post(self._request_stop)
         self._thread.join(STOP_DEADLINE_S)
         if self.is_running:
             raise TimeoutError(f"the thread {self._name} did not end within {STOP_DEADLINE_S:g} s")
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
         """Run a coroutine on the loop, from any other thread. Only the returned future gets its result or error."""
-        return asyncio.run_coroutine_threadsafe(coroutine, self._running_loop())
+        return asyncio.run_coroutine_threadsafe(coroutine, self._require_loop())
 
     def post(self, callback: Callable[[], None]) -> None:
         """Run a callback on the loop soon, in the order of the calls. Thread-safe."""
-        self._running_loop().call_soon_threadsafe(callback)
+        self._require_loop().call_soon_threadsafe(callback)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a coroutine as a task. Call this only on the loop. An exception in the task counts as a crash."""
-        task = self._running_loop().create_task(coroutine)
+        task = self._require_loop().create_task(coroutine)
         self._tasks.add(task)  # The loop itself has only weak references to tasks.
-        task.add_done_callback(self._finished)
+        task.add_done_callback(self._on_task_done)
         return task
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> asyncio.TimerHandle:
         """Run a callback after a delay, unless the returned handle is cancelled. Call this only on the loop."""
-        return self._running_loop().call_later(delay_s, callback)
+        return self._require_loop().call_later(delay_s, callback)
 
     def time(self) -> float:
         """Return the loop's monotonic time in seconds. Thread-safe, after `start`."""
-        return self._running_loop().time()
+        return self._require_loop().time()
 
-    def _running_loop(self) -> asyncio.AbstractEventLoop:
+    def _require_loop(self) -> asyncio.AbstractEventLoop:
         if self._loop is None:
             raise RuntimeError(f"the thread {self._name} was not started")
         return self._loop
@@ -110,13 +110,13 @@ class LoopThread:
             running.set_exception(error)
             return
         with runner:
-            self._loop.set_exception_handler(self._loop_failed)
-            runner.run(self._until_stopped(running))
+            self._loop.set_exception_handler(self._on_loop_exception)
+            runner.run(self._run_until_stopped(running))
 
-    async def _until_stopped(self, running: Future[None]) -> None:
-        self._stopping = asyncio.Event()
+    async def _run_until_stopped(self, running: Future[None]) -> None:
+        self._stop_event = asyncio.Event()
         running.set_result(None)
-        await self._stopping.wait()
+        await self._stop_event.wait()
         if self._tasks:
             for task in self._tasks:
                 task.cancel()
@@ -125,11 +125,11 @@ class LoopThread:
         # its last channel and server are deleted, and cancelled tasks keep those alive in reference cycles.
         gc.collect()
 
-    def _stop(self) -> None:
-        if self._stopping is not None:
-            self._stopping.set()
+    def _request_stop(self) -> None:
+        if self._stop_event is not None:
+            self._stop_event.set()
 
-    def _finished(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if task.cancelled():
             return
@@ -137,9 +137,9 @@ class LoopThread:
         if error is not None:
             self._on_crash(error)
 
-    def _loop_failed(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        is_stopping = self._stopping is not None and self._stopping.is_set()
+        is_stopping = self._stop_event is not None and self._stop_event.is_set()
         if is_stopping and isinstance(error, OSError) and error.errno == errno.EBADF:
             # grpc.aio closes its socket with its last channel, even if it is about to read from there.
             return

@@ -11,7 +11,7 @@ import grpc
 from quaestor_actors.adapters.connections.tls import ServerCertificate
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.util.ports import addresses_of, holder_of, try_to_bind
+from quaestor_actors.util.ports import holder_of, resolve_addresses, try_to_bind
 
 
 def listen(
@@ -38,7 +38,7 @@ def listen(
         OperationError: The name is unknown or not of this machine, the port needs more rights, or gRPC cannot use the
             certificate.
     """
-    addresses = _free_addresses(host_name, port, is_shared=is_shared)
+    addresses = _list_bindable_addresses(host_name, port, is_shared=is_shared)
     ports = [_bind(server, address, certificate) for address in addresses]
     return ports[0]
 
@@ -47,29 +47,29 @@ def _bind(server: grpc.Server | grpc.aio.Server, address: str, certificate: Serv
     try:
         if certificate is None:
             return server.add_insecure_port(address)
-        return server.add_secure_port(address, certificate.port_credentials())
+        return server.add_secure_port(address, certificate.create_port_credentials())
     except RuntimeError as error:
         # gRPC reports only in its log whether the certificate or the port is the reason.
-        if certificate is not None and not _is_accepted(certificate):
+        if certificate is not None and not _is_certificate_usable(certificate):
             raise OperationError(f"gRPC refuses {certificate}; use another certificate") from error
         # The port was free a moment ago, so another process was faster.
         raise ConflictError(f"{address} is taken by another process") from error
 
 
-def _is_accepted(certificate: ServerCertificate) -> bool:
-    """Return whether gRPC can use a certificate. The trial uses an abstract socket, which is never taken."""
+def _is_certificate_usable(certificate: ServerCertificate) -> bool:
+    """Return whether gRPC can use a certificate. The test uses an abstract socket, which is never taken."""
     trial = grpc.server(ThreadPoolExecutor(max_workers=1))
     try:
-        trial.add_secure_port(f"unix-abstract:quaestor-{os.urandom(16).hex()}", certificate.port_credentials())
+        trial.add_secure_port(f"unix-abstract:quaestor-{os.urandom(16).hex()}", certificate.create_port_credentials())
     except RuntimeError:
         return False
     return True
 
 
-def _free_addresses(host_name: str, port: int, *, is_shared: bool) -> tuple[str, ...]:
+def _list_bindable_addresses(host_name: str, port: int, *, is_shared: bool) -> tuple[str, ...]:
     """Return the addresses to listen on, in gRPC's form. gRPC itself only reports "failed to bind"."""
     try:
-        resolved = addresses_of(host_name)
+        resolved = resolve_addresses(host_name)
     except OSError as error:
         raise OperationError(f"cannot listen on {join_address(host_name, port)}: {error.strerror}") from error
     free = [

@@ -13,34 +13,34 @@ from collections.abc import Awaitable, Callable
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.util.ports import is_taken, taken
+from quaestor_actors.util.ports import describe_taken_port, is_taken
 
-PATH = "/metrics"
+METRICS_PATH = "/metrics"
 REQUEST_DEADLINE_S = 5.0
-"""From the connection to the last byte of the answer."""
-CONNECTIONS = 16
-"""Open at the same time; the server closes further ones without an answer."""
-LONGEST_REQUEST = 16_384
-"""In bytes, with all headers."""
+"""The seconds allowed from the connection to the last byte of the answer."""
+MAX_CONNECTIONS = 16
+"""The most connections that are open at the same time; the server closes further ones without an answer."""
+MAX_REQUEST_BYTES = 16_384
+"""The size limit of a request in bytes, with all headers."""
 
-Page = Callable[[], Awaitable[str]]
-"""Returns the text of the page; raises TimeoutError if it takes too long."""
+PageRenderer = Callable[[], Awaitable[str]]
+"""A function that returns the text of the page, and raises TimeoutError if it takes too long."""
 
 
 class MetricsServer:
     """Answers `GET /metrics`. Call its methods on the loop; only the constructor works on any thread."""
 
-    def __init__(self, *, host: str, port: int, content_type: str, page: Page) -> None:
+    def __init__(self, *, host: str, port: int, content_type: str, page: PageRenderer) -> None:
         """Remember the address and the page; `start` begins to listen."""
         self._host = host
         self._port = port
         self._content_type = content_type
-        self._page = page
+        self._render_page = page
         self._server: asyncio.Server | None = None
-        self._open = 0
+        self._open_connections = 0
 
     async def start(self) -> None:
-        """Listen.
+        """Start listening.
 
         Raises:
             ConflictError: another process uses the port; the message names it.
@@ -48,10 +48,10 @@ class MetricsServer:
         """
         where = join_address(self._host, self._port)
         if is_taken(self._host, self._port):
-            raise ConflictError(taken("the metrics'", "metrics", self._host, self._port))
+            raise ConflictError(describe_taken_port("the metrics'", "metrics", self._host, self._port))
         try:
             self._server = await asyncio.start_server(
-                self._connected, self._host, self._port, limit=LONGEST_REQUEST, reuse_address=True
+                self._handle_connection, self._host, self._port, limit=MAX_REQUEST_BYTES, reuse_address=True
             )
         except OSError as error:
             raise OperationError(
@@ -63,58 +63,63 @@ class MetricsServer:
         if self._server is not None:
             self._server.close()
 
-    async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._open += 1
+    async def _handle_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._open_connections += 1
         try:
-            if self._open <= CONNECTIONS:
+            if self._open_connections <= MAX_CONNECTIONS:
                 async with asyncio.timeout(REQUEST_DEADLINE_S):
-                    await self._serve(reader, writer)
+                    await self._serve_request(reader, writer)
         except (TimeoutError, OSError):
             # The client is too slow, or has gone.
             writer.transport.abort()
         finally:
-            self._open -= 1
+            self._open_connections -= 1
             writer.close()
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             head = await reader.readuntil(b"\r\n\r\n")
         except asyncio.IncompleteReadError:
             return
         except asyncio.LimitOverrunError:
-            writer.write(_answer("431 Request Header Fields Too Large", "the request is too long\n"))
+            writer.write(_format_response("431 Request Header Fields Too Large", "the request is too long\n"))
         else:
-            writer.write(await self._answer_to(head))
+            writer.write(await self._respond_to_request(head))
         await writer.drain()
         writer.write_eof()
         # Closing with bytes unread would reset the connection, and the answer with it.
         with contextlib.suppress(ConnectionError):
-            while await reader.read(LONGEST_REQUEST):
+            while await reader.read(MAX_REQUEST_BYTES):
                 pass
 
-    async def _answer_to(self, head: bytes) -> bytes:
+    async def _respond_to_request(self, head: bytes) -> bytes:
         match head.split(b"\r\n", 1)[0].split(b" "):
             case [b"GET" | b"HEAD" as method, target, version] if version.startswith(b"HTTP/1."):
-                if target.split(b"?", 1)[0] != PATH.encode():
-                    return _answer("404 Not Found", f"the metrics are at {PATH}\n")
+                if target.split(b"?", 1)[0] != METRICS_PATH.encode():
+                    return _format_response("404 Not Found", f"the metrics are at {METRICS_PATH}\n")
                 try:
-                    page = await self._page()
+                    page = await self._render_page()
                 except TimeoutError:
-                    return _answer("503 Service Unavailable", "the cluster does not answer at the moment\n")
-                return _answer("200 OK", page, content_type=self._content_type, with_body=method == b"GET")
+                    return _format_response("503 Service Unavailable", "the cluster does not answer at the moment\n")
+                return _format_response("200 OK", page, content_type=self._content_type, with_body=method == b"GET")
             case [_, _, version] if version.startswith(b"HTTP/1."):
-                return _answer("405 Method Not Allowed", "only GET\n", more="Allow: GET, HEAD\r\n")
+                return _format_response("405 Method Not Allowed", "only GET\n", extra_headers="Allow: GET, HEAD\r\n")
             case _:
-                return _answer("400 Bad Request", "this is no HTTP\n")
+                return _format_response("400 Bad Request", "this is no HTTP\n")
 
 
-def _answer(
-    status: str, body: str, *, content_type: str = "text/plain; charset=utf-8", more: str = "", with_body: bool = True
+def _format_response(
+    status: str,
+    body: str,
+    *,
+    content_type: str = "text/plain; charset=utf-8",
+    extra_headers: str = "",
+    with_body: bool = True,
 ) -> bytes:
     content = body.encode()
     head = (
         f"HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {len(content)}\r\n"
-        f"{more}Connection: close\r\n\r\n"
+        f"{extra_headers}Connection: close\r\n\r\n"
     )
     return head.encode("ascii") + (content if with_body else b"")
 

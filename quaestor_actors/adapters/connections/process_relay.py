@@ -18,22 +18,27 @@ from contextlib import closing, suppress
 from types import TracebackType
 from typing import Self
 
-from quaestor_actors.adapters.machine.open_sockets import open_sockets
-from quaestor_actors.adapters.machine.tcp_sockets import Listener, listeners, peer_inode
+from quaestor_actors.adapters.machine.open_sockets import find_open_sockets
+from quaestor_actors.adapters.machine.tcp_sockets import ListeningSocket, find_peer_inode, list_listening_sockets
 from quaestor_actors.core.process_id import ProcessId
 
-PAUSE_S = 0.005
-"""The first pause after a connection that has reached another process. Later it is a 25th of the time since the first
-connection, so that the others have little work if the right process never accepts."""
+RECONNECT_DELAY_S = 0.005
+"""The first delay after a connection that has reached another process.
 
-PATIENCE_S = 0.02
-"""How long the first connection may wait until a process accepts it. A later one may wait as long as all before it
-together: the right process may be busy, or another one may hang."""
+Later it is a 25th of the time since the first connection, so that the others have little work if the right process
+never accepts.
+"""
 
-FIRST_LOOK_S = 0.0005
-"""The pause after the first look whether a connection was accepted. It doubles each time."""
+FIRST_ACCEPT_TIMEOUT_S = 0.02
+"""The seconds that the first connection may wait until a process accepts it.
 
-PIECE_BYTES = 65_536
+A later one may wait as long as all before it together: the right process may be busy, or another one may hang.
+"""
+
+FIRST_POLL_DELAY_S = 0.0005
+"""The delay after the first check whether a connection was accepted. It doubles each time."""
+
+CHUNK_BYTES = 65_536
 
 _LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 
@@ -46,18 +51,18 @@ class ProcessRelay:
     """
 
     def __init__(self, process: ProcessId, host_name: str, port: int) -> None:
-        """Take the process, its host name, and the port that it shares. The relay is open during its block."""
+        """Store the process, its host name, and the port that it shares. The relay is open during its block."""
         self.port = 0
         """The relay's own port."""
         self._process = process
         self._host_name = host_name
         self._shared_port = port
-        self._listeners: list[Listener] = []
-        """The sockets that listened on the shared port at the last look."""
+        self._listeners: list[ListeningSocket] = []
+        """The sockets that listened on the shared port at the last check."""
         self._addresses: list[str] = []
-        """The addresses of those that belong to the process."""
+        """The addresses of the listening sockets that belong to the process."""
         self._tasks: set[asyncio.Task[None]] = set()
-        """One for each connection."""
+        """The tasks that relay the connections, one for each."""
 
     async def __aenter__(self) -> Self:
         """Open a free port."""
@@ -76,7 +81,8 @@ class ProcessRelay:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Close the port and all connections."""
-        # asyncio takes three rounds of its loop to set up an accepted connection, and loses it if the server closes.
+        # asyncio takes three iterations of its loop to set up an accepted connection, and loses it if the server
+        # closes.
         asyncio.get_running_loop().remove_reader(self._server.sockets[0])
         try:
             for _ in range(3):
@@ -88,16 +94,16 @@ class ProcessRelay:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    def translated(self, text: str) -> str:
+    def replace_relay_port(self, text: str) -> str:
         """Return a text for users with the shared port in place of the relay's own."""
         return text.replace(str(self.port), str(self._shared_port))
 
-    async def obstacle(self) -> str | None:
+    async def explain_unreachable(self) -> str | None:
         """Return why the process cannot be reached; None: it listens on the shared port."""
         try:
-            found = listeners(self._shared_port)
+            found = list_listening_sockets(self._shared_port)
             if found != self._listeners:
-                own = await self._open_sockets(each.inode for each in found)
+                own = await self._find_open_sockets(each.inode for each in found)
                 self._listeners = found
                 self._addresses = [each.address for each in found if each.inode in own]
         except OSError as error:
@@ -110,66 +116,66 @@ class ProcessRelay:
             return f"pid {self._process.pid} does not listen, while another process does"
         return os.strerror(errno.ECONNREFUSED)
 
-    async def _open_sockets(self, inodes: Iterable[int]) -> AbstractSet[int]:
+    async def _find_open_sockets(self, inodes: Iterable[int]) -> AbstractSet[int]:
         # On a thread, because a machine may have thousands of processes, and a process thousands of connections.
-        return await asyncio.to_thread(open_sockets, self._process, frozenset(inodes))
+        return await asyncio.to_thread(find_open_sockets, self._process, frozenset(inodes))
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._serve(reader, writer))
+        task = asyncio.create_task(self._relay_connection(reader, writer))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         # Also if the task is cancelled before it has begun.
         task.add_done_callback(lambda _: writer.close())
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _relay_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Pass a client's connection on to the process."""
         with suppress(OSError):
-            connection = await self._reach(writer.get_extra_info("socket"))
+            connection = await self._connect_to_process(writer.get_extra_info("socket"))
             if connection is not None:
                 server_reader, server_writer = await asyncio.open_connection(sock=connection)
                 with closing(server_writer):
-                    await asyncio.gather(_pass_on(reader, server_writer), _pass_on(server_reader, writer))
+                    await asyncio.gather(_forward_stream(reader, server_writer), _forward_stream(server_reader, writer))
 
-    async def _reach(self, client: socket.socket) -> socket.socket | None:
+    async def _connect_to_process(self, client: socket.socket) -> socket.socket | None:
         """Connect until the process itself accepts; None: it does not listen, or the client has gone."""
         loop = asyncio.get_running_loop()
         began = loop.time()
         # The first one is that of the client's choice.
         addresses = deque([client.getsockname()[0], *self._addresses])
-        # Clients on other machines have no business here, and count as gone.
-        while addresses and peer_inode(client) is not None and await self.obstacle() is None:
+        # Clients on other machines are not allowed here, and count as gone.
+        while addresses and find_peer_inode(client) is not None and await self.explain_unreachable() is None:
             family = socket.AF_INET6 if ":" in addresses[0] else socket.AF_INET
             with socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
                 try:
-                    async with asyncio.timeout(max(PATIENCE_S, loop.time() - began)):
+                    async with asyncio.timeout(max(FIRST_ACCEPT_TIMEOUT_S, loop.time() - began)):
                         await loop.sock_connect(connection, (addresses[0], self._shared_port))
-                        inode = await _accepted_inode(connection)
+                        inode = await _wait_for_accepted_inode(connection)
                 except ConnectionRefusedError:
                     addresses.popleft()
                     continue
                 except OSError:
                     # It took too long, or another process has ended.
                     inode = None
-                if inode is not None and await self._open_sockets([inode]):
+                if inode is not None and await self._find_open_sockets([inode]):
                     return socket.socket(fileno=connection.detach())
             addresses.rotate()
-            await asyncio.sleep(max(PAUSE_S, (loop.time() - began) / 25))
+            await asyncio.sleep(max(RECONNECT_DELAY_S, (loop.time() - began) / 25))
         return None
 
 
-async def _accepted_inode(connection: socket.socket) -> int:
+async def _wait_for_accepted_inode(connection: socket.socket) -> int:
     """Return the inode of the other end as soon as a process has accepted the connection."""
-    pause_s = FIRST_LOOK_S
-    while (inode := peer_inode(connection)) is None:
-        await asyncio.sleep(pause_s)
-        pause_s *= 2
+    delay_s = FIRST_POLL_DELAY_S
+    while (inode := find_peer_inode(connection)) is None:
+        await asyncio.sleep(delay_s)
+        delay_s *= 2
     return inode
 
 
-async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _forward_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Pass on everything that arrives, then the end."""
     with suppress(OSError):
-        while piece := await reader.read(PIECE_BYTES):
+        while piece := await reader.read(CHUNK_BYTES):
             writer.write(piece)
             await writer.drain()
         writer.write_eof()

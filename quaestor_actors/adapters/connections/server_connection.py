@@ -15,26 +15,26 @@ from quaestor_actors.errors import OperationError
 
 Credentials = Callable[[], grpc.ChannelCredentials]
 
-Server = tuple[str, Credentials | None]
+ServerTarget = tuple[str, Credentials | None]
 """An address and its credentials, which are compared by identity."""
 
 MAX_TIMEOUT_S = 10.0
 """The longest wait for a connection. gRPC itself gives up after 20 s, which would look like an answer."""
 
 _CHANNEL_OPTIONS = (
-    # A connection of its own for each channel, because a shared one would also share its reconnect back-off.
+    # A connection of its own for each channel, because a shared one would also share its reconnect backoff.
     ("grpc.use_local_subchannel_pool", 1),
     # The callers decide when to retry.
     ("grpc.enable_retries", 0),
     # Members and locations are in the same network; the environment's proxy is for other traffic.
     ("grpc.enable_http_proxy", 0),
-    # Health and load reports are tiny, so larger messages come from a faulty peer.
+    # Health and load reports are tiny, so larger messages come from a broken peer.
     ("grpc.max_receive_message_length", 65_536),
 )
 
-_SETTLED = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
+_SETTLED_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
 
-_BROKEN = frozenset(
+_BROKEN_CONNECTION_CODES = frozenset(
     {
         grpc.StatusCode.UNAVAILABLE,
         grpc.StatusCode.CANCELLED,
@@ -45,15 +45,15 @@ _BROKEN = frozenset(
 )
 """The status codes of calls whose stream or connection ended. The server may be healthy nevertheless."""
 
-_NO_CAUSE = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))$")
-"""Ends of gRPC's texts that say nothing about the cause. Some versions add them."""
+_UNINFORMATIVE_SUFFIX = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))$")
+"""The ends of gRPC's texts that say nothing about the cause. Some versions add them."""
 
-MAX_DETAIL = 200
+MAX_DETAIL_LENGTH = 200
 
 T = TypeVar("T")
 
 
-def connect(server: Server) -> grpc.aio.Channel:
+def connect(server: ServerTarget) -> grpc.aio.Channel:
     """Return a new channel to a server, which connects when it is used.
 
     Raises:
@@ -65,14 +65,14 @@ def connect(server: Server) -> grpc.aio.Channel:
     return grpc.aio.secure_channel(address, credentials(), options=_CHANNEL_OPTIONS)
 
 
-async def connection_state(channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
+async def wait_for_connection_state(channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
     """Connect, and return the result: `READY` or `TRANSIENT_FAILURE`."""
-    while (state := channel.get_state(try_to_connect=True)) not in _SETTLED:
+    while (state := channel.get_state(try_to_connect=True)) not in _SETTLED_STATES:
         await channel.wait_for_state_change(state)
     return state
 
 
-async def with_retry(call: Callable[[], Awaitable[T]]) -> T:
+async def call_with_retry(call: Callable[[], Awaitable[T]]) -> T:
     """Return the answer to a call. It is retried once if its connection ended, which healthy servers do, too.
 
     Raises:
@@ -81,24 +81,24 @@ async def with_retry(call: Callable[[], Awaitable[T]]) -> T:
     try:
         return await call()
     except grpc.aio.AioRpcError as error:
-        if error.code() not in _BROKEN:
+        if error.code() not in _BROKEN_CONNECTION_CODES:
             raise
     return await call()
 
 
-def connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpcError) -> str | None:
+def explain_connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpcError) -> str | None:
     """Return why the server cannot be connected to, if that is why a call has failed; else None."""
     if error.code() is not grpc.StatusCode.UNAVAILABLE:
         return None
     if channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
         return None
     # gRPC's text is a chain of causes. The last one helps users.
-    details = _NO_CAUSE.sub("", error.details() or "")
+    details = _UNINFORMATIVE_SUFFIX.sub("", error.details() or "")
     _, is_from_tls, cause = details.rpartition("OPENSSL_internal:")
     return cause if is_from_tls else details.rsplit(": ", maxsplit=1)[-1]
 
 
-async def server_answers(server: Server, *, timeout_s: float) -> bool:
+async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> bool:
     """Return whether a server answers a new connection, however busy its handlers are.
 
     gRPC reports a connection as ready when the server has sent its HTTP/2 settings. They come from the server's
@@ -113,11 +113,11 @@ async def server_answers(server: Server, *, timeout_s: float) -> bool:
     try:
         channel = connect(server)
     except OperationError:
-        # The fault is in our own files and says nothing about the server.
+        # The error is in our own files and says nothing about the server.
         return True
     try:
         async with AwakeTimeout(min(timeout_s, MAX_TIMEOUT_S)):
-            await connection_state(channel)
+            await wait_for_connection_state(channel)
     except TimeoutError:
         return False
     finally:
@@ -125,11 +125,11 @@ async def server_answers(server: Server, *, timeout_s: float) -> bool:
     return True
 
 
-def brief(details: str | None, *, most: int = MAX_DETAIL) -> str:
-    """Return text from a peer, which may contain anything, as one printable line of at most so many letters."""
+def to_printable_line(details: str | None, *, max_length: int = MAX_DETAIL_LENGTH) -> str:
+    """Return a peer's text, which may contain anything, as one printable line cut at `max_length` characters."""
     text = details or "no reason given"
-    shown = "".join(letter if letter.isprintable() else " " for letter in text[:most])
-    return shown if len(text) <= most else f"{shown}..."
+    printable = "".join(character if character.isprintable() else " " for character in text[:max_length])
+    return printable if len(text) <= max_length else f"{printable}..."
 
 
 class ConnectLimit:
@@ -141,41 +141,41 @@ class ConnectLimit:
     def __init__(self, limit: int) -> None:
         """Set the limit. A request above the limit has to wait until it is alone."""
         self._limit = limit
-        self._inside = 0
-        self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
-        self._turn = asyncio.Lock()
+        self._connecting_count = 0
+        self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
+        self._pacing_lock = asyncio.Lock()
 
-    async def turn(self) -> None:
-        """Wait for the next turn. Between two turns, the loop runs everything else that is ready."""
-        async with self._turn:
+    async def wait_for_tick(self) -> None:
+        """Let one caller through at a time. Between two of them, the loop runs everything else that is ready."""
+        async with self._pacing_lock:
             await asyncio.sleep(0)
 
-    async def enter(self, size: int) -> None:
-        """Wait until `size` fits below the limit. `leave` must follow, unless this is cancelled."""
-        if not self._waiting and self._has_room(size):
-            self._inside += size
+    async def acquire(self, size: int) -> None:
+        """Wait until `size` fits below the limit. `release` must follow, unless this is cancelled."""
+        if not self._waiters and self._fits_under_limit(size):
+            self._connecting_count += size
             return
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append((size, turn))
+        admission = asyncio.get_running_loop().create_future()
+        self._waiters.append((size, admission))
         try:
-            await turn
+            await admission
         except asyncio.CancelledError:
             # Admitted and cancelled at the same moment.
-            if not turn.cancelled():
-                self.leave(size)
+            if not admission.cancelled():
+                self.release(size)
             raise
 
-    def leave(self, size: int) -> None:
-        """Release `size` and admit the next ones."""
-        self._inside -= size
-        while self._waiting:
-            size, turn = self._waiting[0]
-            if not turn.cancelled():
-                if not self._has_room(size):
+    def release(self, size: int) -> None:
+        """Release `size` and admit the next waiters."""
+        self._connecting_count -= size
+        while self._waiters:
+            size, admission = self._waiters[0]
+            if not admission.cancelled():
+                if not self._fits_under_limit(size):
                     return
-                self._inside += size
-                turn.set_result(None)
-            self._waiting.popleft()
+                self._connecting_count += size
+                admission.set_result(None)
+            self._waiters.popleft()
 
-    def _has_room(self, size: int) -> bool:
-        return self._inside == 0 or self._inside + size <= self._limit
+    def _fits_under_limit(self, size: int) -> bool:
+        return self._connecting_count == 0 or self._connecting_count + size <= self._limit

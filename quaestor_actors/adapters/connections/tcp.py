@@ -13,18 +13,18 @@ from collections.abc import AsyncIterator
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 
-from quaestor_actors.adapters.connections.server_connection import brief
-from quaestor_actors.util.ports import addresses_of
+from quaestor_actors.adapters.connections.server_connection import to_printable_line
+from quaestor_actors.util.ports import resolve_addresses
 
-_LOOKUP_S = 0.1
-"""How long a lookup may delay a connection to a name that was found before."""
+_LOOKUP_WAIT_S = 0.1
+"""The seconds for which a lookup may delay a connection to a name that was found before."""
 
 LINE_LIMIT = 8_192
 """The longest line that a reader of these connections accepts, in bytes; a peer may send anything."""
 
 
 @asynccontextmanager
-async def connection(
+async def open_tcp_connection(
     host_name: str, port: int, *, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
     """Connect to the first address of a name that accepts, and disconnect at the end of the block.
@@ -53,7 +53,7 @@ async def _connect(
     host_name: str, port: int, tls: ssl.SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     first_error: OSError | None = None
-    for family, address in await addresses_behind(host_name):
+    for family, address in await resolve_host_name(host_name):
         try:
             reader, writer = await asyncio.open_connection(
                 address,
@@ -69,75 +69,75 @@ async def _connect(
         if not is_connected_to_itself(writer):
             return reader, writer
         writer.transport.abort()
-        first_error = first_error or _of_number(errno.ECONNREFUSED)
-    raise first_error or _of_number(errno.EADDRNOTAVAIL)
+        first_error = first_error or _build_os_error(errno.ECONNREFUSED)
+    raise first_error or _build_os_error(errno.EADDRNOTAVAIL)
 
 
-async def addresses_behind(host_name: str) -> list[tuple[int, str]]:
+async def resolve_host_name(host_name: str) -> list[tuple[int, str]]:
     """Return the family and the literal address of each address of a host name, without blocking the loop.
 
     Raises:
         OSError: The name is unknown, or the name service has never answered.
     """
     if host_name.casefold() == "localhost":
-        return addresses_of(host_name)
-    name = _names.setdefault(host_name, _Name())
+        return resolve_addresses(host_name)
+    name = _caches_by_host_name.setdefault(host_name, _HostNameCache())
     lookup = name.look_up(host_name)
-    known = name.known
+    known = name.addresses
     with suppress(TimeoutError):
-        async with asyncio.timeout(name.asked_at + _LOOKUP_S - time.monotonic() if known else None):
+        async with asyncio.timeout(name.lookup_started_at + _LOOKUP_WAIT_S - time.monotonic() if known else None):
             await asyncio.wrap_future(lookup)
-    return name.known or known
+    return name.addresses or known
 
 
-class _Name:
+class _HostNameCache:
     """The lookups of one host name. While the name service does not answer, its last answer counts."""
 
     def __init__(self) -> None:
-        self.known: list[tuple[int, str]] = []
-        self.asked_at = 0.0
+        self.addresses: list[tuple[int, str]] = []
+        self.lookup_started_at = 0.0
         self._lookup: Future[None] | None = None
 
     def look_up(self, host_name: str) -> Future[None]:
-        """Return the lookup that goes on, or begin one."""
+        """Return the lookup that is under way, or begin one."""
         if self._lookup is None or self._lookup.done():
-            self._lookup, self.asked_at = Future(), time.monotonic()
+            self._lookup, self.lookup_started_at = Future(), time.monotonic()
             self._lookup.set_running_or_notify_cancel()
             # A lookup may block for many seconds, and asyncio's own threads would keep the process alive.
-            threading.Thread(target=self._ask, args=(host_name, self._lookup), daemon=True).start()
+            threading.Thread(target=self._run_lookup, args=(host_name, self._lookup), daemon=True).start()
         return self._lookup
 
-    def _ask(self, host_name: str, lookup: Future[None]) -> None:
+    def _run_lookup(self, host_name: str, lookup: Future[None]) -> None:
         try:
             found = socket.getaddrinfo(host_name, None, type=socket.SOCK_STREAM)
-            self.known = list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
+            self.addresses = list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
         except UnicodeError:
             # A name that cannot be encoded for DNS is unknown there.
             lookup.set_exception(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
             return
         except Exception as error:  # noqa: BLE001 - the caller gets it
-            if not (self.known and isinstance(error, socket.gaierror) and error.errno == socket.EAI_AGAIN):
+            if not (self.addresses and isinstance(error, socket.gaierror) and error.errno == socket.EAI_AGAIN):
                 lookup.set_exception(error)
-                self.known = []
+                self.addresses = []
                 return
         lookup.set_result(None)
 
 
-_names: dict[str, _Name] = {}
-os.register_at_fork(after_in_child=_names.clear)
+_caches_by_host_name: dict[str, _HostNameCache] = {}
+os.register_at_fork(after_in_child=_caches_by_host_name.clear)
 
 
-def _of_number(number: int) -> OSError:
+def _build_os_error(number: int) -> OSError:
     return OSError(number, os.strerror(number))
 
 
-def cause_of(error: OSError) -> str:
+def describe_connection_error(error: OSError) -> str:
     """Return why a connection could not be made, or broke, for users."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return brief(f"the certificate is not accepted: {error.verify_message}")
+        return to_printable_line(f"the certificate is not accepted: {error.verify_message}")
     if isinstance(error, ssl.SSLError):
-        return brief(f"TLS failed: {(error.reason or str(error)).replace('_', ' ').lower()}")
+        return to_printable_line(f"TLS failed: {(error.reason or str(error)).replace('_', ' ').lower()}")
     if isinstance(error, socket.gaierror) or error.errno is None:
-        return brief(error.strerror or str(error))
+        return to_printable_line(error.strerror or str(error))
     # asyncio's own text repeats the address.
     return os.strerror(error.errno)

@@ -1,7 +1,7 @@
 """TLS credentials for gRPC from PEM files and the system's trusted roots. A named file must be usable.
 
 Files may be replaced while they are in use. A server uses the new ones for the next connection that it accepts, a
-client for the next one that it opens. Open connections go on.
+client for the next one that it opens. Open connections continue.
 """
 
 from __future__ import annotations
@@ -18,32 +18,38 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
 
-from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
+from quaestor_actors.adapters.machine.file_watch import FileSignature, read_file_signature
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import PRIVATE_KEY, UNCHECKED, RefusedFileError, Rules, load_secret
+from quaestor_actors.util.secret_file import (
+    PRIVATE_KEY_RULES,
+    UNCHECKED_RULES,
+    RefusedFileError,
+    SecretFileRules,
+    load_secret,
+)
 
 if TYPE_CHECKING:
     import grpc
     from cryptography import x509
 
-    from quaestor_actors.util.pem import PemFault
+    from quaestor_actors.util.pem import PemProblem
 
 # `util.pem` is imported where files are read: it takes 3 MB, which clusters without TLS do not need. gRPC takes 8 MB,
 # which servers of another protocol do not need.
 
-LOOK_INTERVAL_S = 1.0
-"""A server looks for new files at most this often, and only when a client connects."""
+FILE_CHECK_INTERVAL_S = 1.0
+"""The least seconds between two checks for new files. A server checks only when a client connects."""
 
-SETTLING_S = 0.5
+CERTIFICATE_SWAP_DELAY_S = 0.5
 """The time in which a port accepts no new connection before its certificate is replaced.
 
 A connection that has just begun needs microseconds. The rest is for an overloaded machine.
 """
 
-_KEPT = 32
+_CREDENTIALS_CACHE_SIZE = 32
 """The number of different client credentials in the cache. Making one means parsing the trusted roots."""
 
 _OWN_DESCRIPTORS = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
@@ -53,7 +59,7 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Files:
+class _TlsFiles:
     """The files of one side of a connection.
 
     `key` is None without a certificate, or if the certificate file has the key.
@@ -62,32 +68,34 @@ class _Files:
     certificate: str | None = None
     key: str | None = None
     roots: str | None = None
-    """None: the roots that gRPC itself trusts."""
+    """The file with the trusted roots; None: the roots that gRPC itself trusts."""
 
-    def signature(self) -> tuple[Signature, ...]:
+    def read_signature(self) -> tuple[FileSignature, ...]:
         """Return the signature of the files, which differs after each change."""
-        return tuple(signature_of(Path(path)) for path in (self.certificate, self.key, self.roots) if path is not None)
+        return tuple(
+            read_file_signature(Path(path)) for path in (self.certificate, self.key, self.roots) if path is not None
+        )
 
 
-class _UnusableError(Exception):
+class _UnusableTlsFileError(Exception):
     """A file is unusable."""
 
-    def __init__(self, file: str, message: str, *, at: int) -> None:
-        """Take the file, the reason, and the file's index in `_SERVER_KEYS`."""
+    def __init__(self, file: str, message: str, *, setting_index: int) -> None:
+        """Store the file, the reason, and the file's index in `_SERVER_KEYS`."""
         super().__init__(f"{file} {message}")
         self.file = file
         self.message = message
-        self.at = at
+        self.setting_index = setting_index
 
 
-def server_certificate(
+def load_server_certificate(
     spec: BalancerSpec, *, ca_certificate_file: str | None = None, clock: Callable[[], float] = time.monotonic
 ) -> ServerCertificate | None:
     """Return the balancer's certificate, or None for plain text if the specification names none.
 
     Args:
         spec: With `enforce_mutual_tls`, clients must present a trusted certificate.
-        ca_certificate_file: The authorities of these clients; None: the system's roots.
+        ca_certificate_file: The CAs of these clients; None: the system's roots.
         clock: Returns monotonic seconds.
 
     Raises:
@@ -98,58 +106,60 @@ def server_certificate(
     """
     if spec.certificate is None and spec.private_key_file is None:
         if spec.enforce_mutual_tls:
-            raise _fault("", "enforceMutualTls", "needs certificate and privateKeyFile, and neither is given")
+            raise _build_config_error(
+                "", "enforceMutualTls", "needs certificate and privateKeyFile, and neither is given"
+            )
         return None
     if spec.certificate is None:
-        raise _fault(str(spec.private_key_file), "privateKeyFile", "is given without certificate")
+        raise _build_config_error(str(spec.private_key_file), "privateKeyFile", "is given without certificate")
     if spec.private_key_file is None:
-        raise _fault(spec.certificate, "certificate", "is given without privateKeyFile")
+        raise _build_config_error(spec.certificate, "certificate", "is given without privateKeyFile")
     roots = None
     if spec.enforce_mutual_tls:
-        roots = ca_certificate_file or system_roots()
+        roots = ca_certificate_file or find_system_roots()
         if roots is None:
             raise OperationError("mutual TLS needs trusted root certificates: name a PEM file in caCertificateFile")
     return ServerCertificate(spec.certificate, spec.private_key_file, roots=roots, clock=clock)
 
 
-def channel_credentials(
+def load_channel_credentials(
     *,
     ca_certificate_file: str | None = None,
     client_certificate: str | None = None,
     client_private_key_file: str | None = None,
 ) -> grpc.ChannelCredentials:
-    """Return credentials from the present files. Call this for each new connection.
+    """Return credentials from the current files. Call this for each new connection.
 
     It checks whether the files have changed, and reads them only then.
 
     Args:
-        ca_certificate_file: The authorities of the servers; None: the system's roots, or gRPC's own if it has none.
+        ca_certificate_file: The CAs of the servers; None: the system's roots, or gRPC's own if it has none.
         client_certificate: PEM file with the client's chain, and with its private key unless that has its own file.
         client_private_key_file: PEM file with the private key.
 
     Raises:
         OperationError: A file is missing or unusable, or there is a key without a certificate.
     """
-    files = _client_files(ca_certificate_file, client_certificate, client_private_key_file)
-    return _channel_credentials(files, files.signature())
+    files = _collect_client_files(ca_certificate_file, client_certificate, client_private_key_file)
+    return _build_channel_credentials(files, files.read_signature())
 
 
-def client_context(
+def load_client_context(
     *,
     ca_certificate_file: str | None = None,
     client_certificate: str | None = None,
     client_private_key_file: str | None = None,
 ) -> ssl.SSLContext:
-    """Return the same as `channel_credentials`, for connections without gRPC.
+    """Return the same as `load_channel_credentials`, for connections without gRPC.
 
     Raises:
-        OperationError: As in `channel_credentials`.
+        OperationError: As in `load_channel_credentials`.
     """
-    files = _client_files(ca_certificate_file, client_certificate, client_private_key_file)
-    return _client_context(files, files.signature())
+    files = _collect_client_files(ca_certificate_file, client_certificate, client_private_key_file)
+    return _build_client_context(files, files.read_signature())
 
 
-def server_context(certificate: str, key: str) -> ssl.SSLContext:
+def load_server_context(certificate: str, key: str) -> ssl.SSLContext:
     """Return the context of a server without gRPC. A new connection gets the certificate that the files have then.
 
     Args:
@@ -159,12 +169,12 @@ def server_context(certificate: str, key: str) -> ssl.SSLContext:
     Raises:
         OperationError: A file is missing or unusable.
     """
-    files = _Files(certificate=certificate, key=key)
-    context = _server_context(files, files.signature())
+    files = _TlsFiles(certificate=certificate, key=key)
+    context = _build_server_context(files, files.read_signature())
 
     def renew(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
         try:
-            connection.context = _server_context(files, files.signature())
+            connection.context = _build_server_context(files, files.read_signature())
         except OperationError as error:
             _log.error("the previous certificate stays in use: %s", error)
 
@@ -186,29 +196,29 @@ class ServerCertificate:
         Args:
             certificate: PEM file with the chain.
             key: PEM file with the private key.
-            roots: PEM file with the authorities of the clients, which must then present a certificate.
+            roots: PEM file with the CAs of the clients, which must then present a certificate.
             clock: Returns monotonic seconds.
 
         Raises:
             ConfigError: A file is unusable.
         """
         self._certificate = certificate
-        self._files = _Files(certificate=certificate, key=key, roots=roots)
+        self._files = _TlsFiles(certificate=certificate, key=key, roots=roots)
         self._clock = clock
         self._lock = threading.Lock()
-        self._looked_at = clock()
-        # Taken before the files are read, so that the next look finds a change in between.
-        self._signature = self._files.signature()
+        self._checked_at = clock()
+        # Taken before the files are read, so that the next check finds a change in between.
+        self._signature = self._files.read_signature()
         try:
-            self._current = self._load()
-        except _UnusableError as error:
-            raise _fault(error.file, _SERVER_KEYS[error.at], error.message) from error
+            self._current = self._load_configuration()
+        except _UnusableTlsFileError as error:
+            raise _build_config_error(error.file, _SERVER_KEYS[error.setting_index], error.message) from error
 
     def __str__(self) -> str:
         """Name the files, for users."""
         return f"the certificate in {self._certificate} with the key in {self._files.key}"
 
-    def port_credentials(self) -> grpc.ServerCredentials:
+    def create_port_credentials(self) -> grpc.ServerCredentials:
         """Return credentials for one port.
 
         Each port needs its own, because gRPC must get each change once for each port.
@@ -217,42 +227,42 @@ class ServerCertificate:
 
         port = _PortCertificate(self)
         return grpc.dynamic_ssl_server_credentials(
-            port.given,
+            port.configuration_in_use,
             port,  # type: ignore[arg-type] # gRPC accepts None for "unchanged"; its types do not
             self._files.roots is not None,
         )
 
-    def latest(self) -> grpc.ServerCertificateConfiguration:
-        """Return the configuration from the last look at the files; it is a new object after a change.
+    def get_latest_configuration(self) -> grpc.ServerCertificateConfiguration:
+        """Return the configuration from the last check of the files; it is a new object after a change.
 
         Thread-safe; does not raise.
         """
         with self._lock:
             now = self._clock()
-            if now - self._looked_at >= LOOK_INTERVAL_S:
-                self._looked_at = now
-                self._look()
+            if now - self._checked_at >= FILE_CHECK_INTERVAL_S:
+                self._checked_at = now
+                self._reload_if_changed()
             return self._current
 
-    def _look(self) -> None:
-        signature = self._files.signature()
+    def _reload_if_changed(self) -> None:
+        signature = self._files.read_signature()
         if signature == self._signature:
             return
         self._signature = signature
         try:
-            self._current = self._load()
-        except _UnusableError as error:
+            self._current = self._load_configuration()
+        except _UnusableTlsFileError as error:
             _log.error("the previous certificate stays in use: %s", error)
             if isinstance(error.__cause__, UnresponsiveError):
-                # The same files may be usable at the next look.
+                # The same files may be usable at the next check.
                 self._signature = ()
         else:
             _log.info("new connections get the new certificate in %s", self._certificate)
 
-    def _load(self) -> grpc.ServerCertificateConfiguration:
+    def _load_configuration(self) -> grpc.ServerCertificateConfiguration:
         import grpc  # noqa: PLC0415
 
-        pair = _read_pair(self._certificate, self._files.key)
+        pair = _read_key_and_chain(self._certificate, self._files.key)
         roots = None if self._files.roots is None else _read_roots(self._files.roots)
         return grpc.ssl_server_certificate_configuration([pair], root_certificates=roots)
 
@@ -262,66 +272,66 @@ class _PortCertificate:
 
     When gRPC gets a new certificate, it frees the previous one, even if another of its threads is about to begin a
     connection with it. Then the process crashes (https://github.com/grpc/grpc/issues/36693). So gRPC gets each
-    certificate once, after a pause in which such connections can begin.
+    certificate once, after a delay in which such connections can begin.
     """
 
     def __init__(self, certificate: ServerCertificate) -> None:
         self._certificate = certificate
-        self.given = certificate.latest()
+        self.configuration_in_use = certificate.get_latest_configuration()
 
     def __call__(self) -> grpc.ServerCertificateConfiguration | None:
         """Return a configuration that is new, or None if there is none. Does not raise."""
-        latest = self._certificate.latest()
-        if latest is self.given:
+        latest = self._certificate.get_latest_configuration()
+        if latest is self.configuration_in_use:
             return None
-        # gRPC starts no other call of this object meanwhile, so no new connection begins during the pause.
-        time.sleep(SETTLING_S)
-        self.given = latest
+        # gRPC starts no other call of this object meanwhile, so no new connection begins during the delay.
+        time.sleep(CERTIFICATE_SWAP_DELAY_S)
+        self.configuration_in_use = latest
         return latest
 
 
-@lru_cache(maxsize=_KEPT)
-def _channel_credentials(files: _Files, _signature: tuple[Signature, ...]) -> grpc.ChannelCredentials:
+@lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
+def _build_channel_credentials(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> grpc.ChannelCredentials:
     import grpc  # noqa: PLC0415
 
     key = chain = roots = None
     try:
         if files.certificate is not None:
-            key, chain = _read_pair(files.certificate, files.key)
+            key, chain = _read_key_and_chain(files.certificate, files.key)
         if files.roots is not None:
             roots = _read_roots(files.roots)
-    except _UnusableError as error:
+    except _UnusableTlsFileError as error:
         raise OperationError(str(error)) from error
     return grpc.ssl_channel_credentials(root_certificates=roots, private_key=key, certificate_chain=chain)
 
 
-@lru_cache(maxsize=_KEPT)
-def _server_context(files: _Files, _signature: tuple[Signature, ...]) -> ssl.SSLContext:
+@lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
+def _build_server_context(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> ssl.SSLContext:
     try:
-        pair = _read_pair(files.certificate or "", files.key)
-    except _UnusableError as error:
+        pair = _read_key_and_chain(files.certificate or "", files.key)
+    except _UnusableTlsFileError as error:
         raise OperationError(str(error)) from error
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    _present(b"".join(pair), context)
+    _add_certificate_to_context(b"".join(pair), context)
     return context
 
 
-@lru_cache(maxsize=_KEPT)
-def _client_context(files: _Files, _signature: tuple[Signature, ...]) -> ssl.SSLContext:
+@lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
+def _build_client_context(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> ssl.SSLContext:
     try:
         roots = None if files.roots is None else _read_roots(files.roots).decode("ascii")
         context = ssl.create_default_context(cadata=roots)
-        # From Python 3.13 on, this flag refuses certificates of private authorities that gRPC, curl and browsers
+        # From Python 3.13 on, this flag refuses certificates of private CAs that gRPC, curl and browsers
         # accept.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if files.certificate is not None:
-            _present(b"".join(_read_pair(files.certificate, files.key)), context)
-    except (_UnusableError, OSError) as error:
+            _add_certificate_to_context(b"".join(_read_key_and_chain(files.certificate, files.key)), context)
+    except (_UnusableTlsFileError, OSError) as error:
         raise OperationError(str(error)) from error
     return context
 
 
-def _present(identity: bytes, context: ssl.SSLContext) -> None:
+def _add_certificate_to_context(identity: bytes, context: ssl.SSLContext) -> None:
     """Add a certificate to a context. The context reads only files, so this uses a file in memory."""
     descriptor = system_calls.memfd_create("identity")
     try:
@@ -332,51 +342,55 @@ def _present(identity: bytes, context: ssl.SSLContext) -> None:
         os.close(descriptor)
 
 
-def _client_files(ca: str | None, certificate: str | None, key: str | None) -> _Files:
+def _collect_client_files(ca: str | None, certificate: str | None, key: str | None) -> _TlsFiles:
     if certificate is None and key is not None:
         raise OperationError(f"{key} is given without a client certificate")
-    return _Files(certificate=certificate, key=key, roots=ca or system_roots())
+    return _TlsFiles(certificate=certificate, key=key, roots=ca or find_system_roots())
 
 
-def _read_pair(file: str, key_file: str | None) -> tuple[bytes, bytes]:
+def _read_key_and_chain(file: str, key_file: str | None) -> tuple[bytes, bytes]:
     """Return the private key and the chain in gRPC's form.
 
     Raises:
         _UnusableError: One of them is unusable, or they do not belong together.
     """
-    from quaestor_actors.util.pem import UnusablePemError, identity_of  # noqa: PLC0415
+    from quaestor_actors.util.pem import UnusablePemError, parse_certified_key  # noqa: PLC0415
 
-    chain = _read(file, PRIVATE_KEY if key_file is None else UNCHECKED, at=0)
-    key = chain if key_file is None else _read(key_file, PRIVATE_KEY, at=1)
+    chain = _read_tls_file(file, PRIVATE_KEY_RULES if key_file is None else UNCHECKED_RULES, setting_index=0)
+    key = chain if key_file is None else _read_tls_file(key_file, PRIVATE_KEY_RULES, setting_index=1)
     try:
-        identity = identity_of(chain, key)
+        identity = parse_certified_key(chain, key)
     except UnusablePemError as error:
-        raise _unusable(error.fault, file, key_file or file) from error
-    _warn_of_time(file, identity.certificate)
+        raise _translate_pem_error(error.problem, file, key_file or file) from error
+    _warn_if_out_of_validity(file, identity.certificate)
     return identity.key, identity.chain
 
 
-def _unusable(fault: PemFault, file: str, key_file: str) -> _UnusableError:
-    from quaestor_actors.util.pem import USABLE_KINDS, PemFault  # noqa: PLC0415
+def _translate_pem_error(problem: PemProblem, file: str, key_file: str) -> _UnusableTlsFileError:
+    from quaestor_actors.util.pem import SUPPORTED_KEY_TYPES, PemProblem  # noqa: PLC0415
 
-    match fault:
-        case PemFault.NO_CERTIFICATE:
-            return _UnusableError(file, "is unusable: it is not a certificate chain in PEM form", at=0)
-        case PemFault.UNUSABLE_KIND:
-            return _UnusableError(file, f"is unusable: gRPC takes certificates of {USABLE_KINDS}", at=0)
-        case PemFault.NOT_FOR_SIGNING:
-            return _UnusableError(file, "is unusable: its keyUsage lacks digitalSignature", at=0)
-        case PemFault.NO_KEY:
+    match problem:
+        case PemProblem.NO_CERTIFICATE:
+            return _UnusableTlsFileError(
+                file, "is unusable: it is not a certificate chain in PEM form", setting_index=0
+            )
+        case PemProblem.UNUSABLE_KIND:
+            return _UnusableTlsFileError(
+                file, f"is unusable: gRPC takes certificates of {SUPPORTED_KEY_TYPES}", setting_index=0
+            )
+        case PemProblem.NOT_FOR_SIGNING:
+            return _UnusableTlsFileError(file, "is unusable: its keyUsage lacks digitalSignature", setting_index=0)
+        case PemProblem.NO_KEY:
             message = "is unusable: it holds no private key in PEM form without a password"
-            return _UnusableError(key_file, message, at=1)
-        case PemFault.OTHER_KEY:
+            return _UnusableTlsFileError(key_file, message, setting_index=1)
+        case PemProblem.OTHER_KEY:
             message = f"is unusable: it is not the key of {file} (KEY_VALUES_MISMATCH)"
-            return _UnusableError(key_file, message, at=1)
+            return _UnusableTlsFileError(key_file, message, setting_index=1)
         case _:
-            assert_never(fault)
+            assert_never(problem)
 
 
-def _warn_of_time(file: str, leaf: x509.Certificate) -> None:
+def _warn_if_out_of_validity(file: str, leaf: x509.Certificate) -> None:
     # Not an error, because clocks differ, and only the peer's clock counts.
     now = datetime.now(UTC)
     if now > leaf.not_valid_after_utc:
@@ -386,15 +400,17 @@ def _warn_of_time(file: str, leaf: x509.Certificate) -> None:
 
 
 def _read_roots(file: str) -> bytes:
-    from quaestor_actors.util.pem import authorities_of  # noqa: PLC0415
+    from quaestor_actors.util.pem import parse_ca_bundle  # noqa: PLC0415
 
     try:
-        return authorities_of(_read(file, UNCHECKED, at=2)).pem
+        return parse_ca_bundle(_read_tls_file(file, UNCHECKED_RULES, setting_index=2)).pem
     except ValueError as error:
-        raise _UnusableError(file, "is unusable: it holds no certificates in PEM form", at=2) from error
+        raise _UnusableTlsFileError(
+            file, "is unusable: it holds no certificates in PEM form", setting_index=2
+        ) from error
 
 
-def system_roots() -> str | None:
+def find_system_roots() -> str | None:
     """Return the file of OpenSSL's trusted roots, or the one in the variable SSL_CERT_FILE.
 
     Raises:
@@ -402,23 +418,23 @@ def system_roots() -> str | None:
     """
     if not (named := os.environ.get("SSL_CERT_FILE")):
         return ssl.get_default_verify_paths().cafile
-    if signature_of(Path(named)) is None:
+    if read_file_signature(Path(named)) is None:
         raise OperationError(f"SSL_CERT_FILE names {named}, and there is no such file")
     return named
 
 
-def _read(path: str, rules: Rules, *, at: int) -> bytes:
+def _read_tls_file(path: str, rules: SecretFileRules, *, setting_index: int) -> bytes:
     try:
         # A shell hands a command the output of another one in this way: `--client-key <(...)`.
         return Path(path).read_bytes() if path.startswith(_OWN_DESCRIPTORS) else load_secret(path, rules)
     except RefusedFileError as error:
-        raise _UnusableError(path, f"is unusable: {error}", at=at) from error
+        raise _UnusableTlsFileError(path, f"is unusable: {error}", setting_index=setting_index) from error
     except UnresponsiveError as error:
-        raise _UnusableError(path, "does not answer", at=at) from error
+        raise _UnusableTlsFileError(path, "does not answer", setting_index=setting_index) from error
     except OSError as error:
-        raise _UnusableError(path, f"cannot be read: {error.strerror}", at=at) from error
+        raise _UnusableTlsFileError(path, f"cannot be read: {error.strerror}", setting_index=setting_index) from error
 
 
-def _fault(file: str, key: str, message: str) -> ConfigError:
+def _build_config_error(file: str, key: str, message: str) -> ConfigError:
     path = f"loadBalancerConfig.{key}"
     return ConfigError((ConfigFault(file=file, line=0, column=0, path=path, message=message),))

@@ -14,33 +14,33 @@ from dataclasses import dataclass, field
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import (
-    GRPC_PAUSES_S,
+    GRPC_RETRY_DELAYS_S,
     HealthReport,
     HealthTarget,
     HealthTiming,
     HealthWatch,
     is_other_protocol,
 )
-from quaestor_actors.adapters.health.plain_probes import accepts_connections
+from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 
-CHECK_PAUSE_S = 1.0
-"""The pause between two connections by TCP."""
+TCP_CHECK_INTERVAL_S = 1.0
+"""The seconds between two checks by TCP."""
 
-_SPEAKS_OTHERWISE = "accepts connections, but speaks no gRPC: only DNS names it"
+_NO_GRPC_DETAIL = "accepts connections, but speaks no gRPC: only DNS names it"
 
 
 @dataclass(slots=True, kw_only=True)
-class _Unconfirmed:
+class _UnconfirmedLocation:
     """A location that its cluster finds healthy, and that has not answered by gRPC."""
 
     target: HealthTarget
     report: HealthReport[Registration] | None = None
-    """What the present try by gRPC has found."""
-    has_news: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set with each report."""
-    following: asyncio.Task[None] | None = None
+    """The result of the current attempt by gRPC."""
+    report_arrived: asyncio.Event = field(default_factory=asyncio.Event)
+    """The event that is set with each report."""
+    tcp_check_task: asyncio.Task[None] | None = None
 
 
 class LocationWatch:
@@ -53,86 +53,88 @@ class LocationWatch:
         self._loop = loop
         self._timing = timing
         self._on_report = on_report
-        self._by_grpc: HealthWatch[Registration] = HealthWatch(loop=loop, timing=timing, on_report=self._heard)
-        self.channel = self._by_grpc.channel
-        self.is_narrow = self._by_grpc.is_narrow
-        self.server_answers = self._by_grpc.server_answers
-        self.without_grpc: set[Registration] = set()
+        self._grpc_watch: HealthWatch[Registration] = HealthWatch(
+            loop=loop, timing=timing, on_report=self._on_grpc_report
+        )
+        self.get_channel = self._grpc_watch.get_channel
+        self.is_stream_limited = self._grpc_watch.is_stream_limited
+        self.is_server_responsive = self._grpc_watch.is_server_responsive
+        self.non_grpc_servers: set[Registration] = set()
         """The servers of other protocols that serve."""
-        self._unconfirmed: dict[Registration, _Unconfirmed] = {}
+        self._unconfirmed_locations: dict[Registration, _UnconfirmedLocation] = {}
 
     def add(self, key: Registration, target: HealthTarget) -> None:
         """Watch a location."""
         self.remove(key)
         if not key.is_static:
-            self._unconfirmed[key] = _Unconfirmed(target=target)
-        self._by_grpc.add(key, target)
+            self._unconfirmed_locations[key] = _UnconfirmedLocation(target=target)
+        self._grpc_watch.add(key, target)
 
     def remove(self, key: Registration) -> None:
         """Stop watching a location; no effect if it is unknown."""
         self._forget(key)
-        self._by_grpc.remove(key)
+        self._grpc_watch.remove(key)
 
     async def close(self) -> None:
         """Stop watching everything."""
-        for key in list(self._unconfirmed):
+        for key in list(self._unconfirmed_locations):
             self._forget(key)
-        await self._by_grpc.close()
+        await self._grpc_watch.close()
 
-    def _heard(self, report: HealthReport[Registration]) -> None:
+    def _on_grpc_report(self, report: HealthReport[Registration]) -> None:
         if _speaks_grpc(report):
             self._forget(report.key)
-        server = self._unconfirmed.get(report.key)
+        server = self._unconfirmed_locations.get(report.key)
         if server is None:
             self._on_report(report)
             return
         if report.health is Health.TIMEOUT:
-            # The first view waits for it, and a look by TCP may take as long again.
+            # The first view waits for it, and a check by TCP may take as long again.
             self._on_report(report)
         server.report = report
-        server.has_news.set()
-        if server.following is None:
-            server.following = self._loop.spawn(self._follow(report.key, server))
+        server.report_arrived.set()
+        if server.tcp_check_task is None:
+            server.tcp_check_task = self._loop.spawn(self._check_by_tcp(report.key, server))
 
     def _forget(self, key: Registration) -> None:
-        self.without_grpc.discard(key)
-        server = self._unconfirmed.pop(key, None)
-        if server is not None and server.following is not None:
-            server.following.cancel()
+        self.non_grpc_servers.discard(key)
+        server = self._unconfirmed_locations.pop(key, None)
+        if server is not None and server.tcp_check_task is not None:
+            server.tcp_check_task.cancel()
 
-    async def _follow(self, key: Registration, server: _Unconfirmed) -> None:
+    async def _check_by_tcp(self, key: Registration, server: _UnconfirmedLocation) -> None:
         """Follow a server by TCP until it answers by gRPC, which cancels this."""
-        pause_s, last_pause_s = GRPC_PAUSES_S
+        delay_s, max_delay_s = GRPC_RETRY_DELAYS_S
         grpc_at = math.inf
         while True:
-            server.has_news.clear()
-            accepts = await self._accepts(key)
+            server.report_arrived.clear()
+            accepts = await self._accepts_tcp_connections(key)
             report = server.report
             if not accepts:
-                self.without_grpc.discard(key)
+                self.non_grpc_servers.discard(key)
                 if report is not None:
                     self._on_report(report)
-            elif key not in self.without_grpc:
-                self.without_grpc.add(key)
-                self._on_report(HealthReport(key=key, health=Health.UNREACHABLE, detail=_SPEAKS_OTHERWISE, services=()))
+            elif key not in self.non_grpc_servers:
+                self.non_grpc_servers.add(key)
+                self._on_report(HealthReport(key=key, health=Health.UNREACHABLE, detail=_NO_GRPC_DETAIL, services=()))
             # A silent one may be a gRPC server that hangs, and has to be found as soon as it answers.
             if accepts and report is not None and report.health is not Health.TIMEOUT:
-                self._by_grpc.remove(key)
+                self._grpc_watch.remove(key)
                 server.report = None
                 if is_other_protocol(report.detail):
-                    pause_s = last_pause_s
-                grpc_at, pause_s = self._loop.time() + pause_s, min(2 * pause_s, last_pause_s)
+                    delay_s = max_delay_s
+                grpc_at, delay_s = self._loop.time() + delay_s, min(2 * delay_s, max_delay_s)
             elif grpc_at < math.inf and (not accepts or self._loop.time() >= grpc_at):
-                self._by_grpc.add(key, server.target)
+                self._grpc_watch.add(key, server.target)
                 grpc_at = math.inf
             with suppress(TimeoutError):
                 # While the server is away, gRPC finds its return.
-                async with asyncio.timeout(CHECK_PAUSE_S if accepts else None):
-                    await server.has_news.wait()
+                async with asyncio.timeout(TCP_CHECK_INTERVAL_S if accepts else None):
+                    await server.report_arrived.wait()
 
-    async def _accepts(self, key: Registration) -> bool:
+    async def _accepts_tcp_connections(self, key: Registration) -> bool:
         location, timeout_s = key.location, self._timing.response_timeout_s
-        verdict = await accepts_connections(location.host_name, location.port, timeout_s=timeout_s)
+        verdict = await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s)
         return verdict.health is Health.SERVING
 
 

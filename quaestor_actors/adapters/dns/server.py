@@ -11,24 +11,24 @@ from contextlib import ExitStack, suppress
 from ipaddress import ip_address
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.dns.answers import Answers, Discovery
+from quaestor_actors.adapters.dns.answers import DnsLocationSource, DnsResponder
 from quaestor_actors.core.location import Registration, join_address
 from quaestor_actors.core.spec import DnsSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.util.ports import addresses_of, holder_of
+from quaestor_actors.util.ports import holder_of, resolve_addresses
 
-QUESTIONS_AT_ONCE = 1000
+MAX_PENDING_UDP_QUESTIONS = 1000
 """The limit of questions by UDP that wait, such as for a dead name service. Further ones are dropped."""
 
-CONNECTIONS = 100
+MAX_CONNECTIONS = 100
 """The limit of open connections. Further ones are closed at once."""
 
-IDLE_S = 10.0
-"""A connection without a complete question for this long is closed."""
+IDLE_TIMEOUT_S = 10.0
+"""The seconds without a complete question after which a connection is closed."""
 
-_LONGEST_DATAGRAM = 65_535
+_MAX_DATAGRAM_BYTES = 65_535
 _IP_PKTINFO = 8
-"""The module `socket` names it only from Python 3.12 on."""
+"""The socket option IP_PKTINFO, which the module `socket` names only from Python 3.12 on."""
 _IN_PKTINFO = struct.Struct("i4s4s")
 _IN6_PKTINFO = struct.Struct("16sI")
 _ANCILLARY_BYTES = socket.CMSG_SPACE(_IN6_PKTINFO.size)
@@ -37,7 +37,7 @@ _Ancillary = tuple[int, int, bytes]
 
 
 class DnsServer:
-    """Listens, and answers. Call all methods on the loop."""
+    """A DNS server for UDP and TCP. Call all methods on the loop."""
 
     def __init__(
         self,
@@ -45,25 +45,25 @@ class DnsServer:
         *,
         is_shared: bool,
         loop: LoopThread,
-        discovery: Discovery,
-        others: Container[Registration],
+        discovery: DnsLocationSource,
+        non_grpc_servers: Container[Registration],
     ) -> None:
-        """Take the settings; `start` listens.
+        """Store the settings; `start` listens.
 
         Args:
             spec: The address and the domain.
             is_shared: Other processes of this user may listen there, too. While one restarts, the others answer.
             loop: Runs everything.
             discovery: The balancer.
-            others: The servers that speak no gRPC, and serve.
+            non_grpc_servers: The servers that speak no gRPC, and serve.
         """
         self._spec = spec
         self._is_shared = is_shared
         self._loop = loop
         self._discovery = discovery
-        self._others = others
-        self._answers: Answers | None = None
-        self._listening: list[asyncio.Server | _Datagrams] = []
+        self._non_grpc_servers = non_grpc_servers
+        self._responder: DnsResponder | None = None
+        self._listeners: list[asyncio.Server | _DnsUdpListener] = []
 
     async def start(self) -> None:
         """Listen on each address of the host.
@@ -73,44 +73,47 @@ class DnsServer:
             OperationError: The host or the port cannot be used.
         """
         with ExitStack() as sockets:
-            pairs = _bind(self._spec, sockets, is_shared=self._is_shared)
+            pairs = _bind_sockets(self._spec, sockets, is_shared=self._is_shared)
             first_host = pairs[0][0].getsockname()[0]
-            answers = self._answers = Answers(
-                self._discovery, others=self._others, domain=self._spec.domain, host=ip_address(first_host)
+            responder = self._responder = DnsResponder(
+                self._discovery,
+                non_grpc_servers=self._non_grpc_servers,
+                domain=self._spec.domain,
+                host=ip_address(first_host),
             )
-            connections = _Connections(answers)
+            connections = _DnsTcpHandler(responder)
             for tcp, udp in pairs:
-                self._listening.append(await asyncio.start_server(connections.serve, sock=tcp))
-                self._listening.append(_Datagrams(udp, answers, self._loop))
+                self._listeners.append(await asyncio.start_server(connections.serve, sock=tcp))
+                self._listeners.append(_DnsUdpListener(udp, responder, self._loop))
             sockets.pop_all()
 
     def open(self) -> None:
         """Answer all questions from now on: the balancer's first view is complete."""
-        if self._answers is not None:
-            self._answers.open()
+        if self._responder is not None:
+            self._responder.open()
 
     def has_address(self, registration: Registration) -> bool:
         """Return whether answers can name a location now."""
-        return self._answers is not None and self._answers.has_address(registration.location)
+        return self._responder is not None and self._responder.has_address(registration.location)
 
     def close(self) -> None:
         """Stop listening. Questions under way end with the loop."""
-        while self._listening:
-            self._listening.pop().close()
+        while self._listeners:
+            self._listeners.pop().close()
 
 
-class _Datagrams:
-    """Questions by UDP.
+class _DnsUdpListener:
+    """Receives and answers DNS questions by UDP.
 
     Resolvers drop an answer that does not come from the address that they have asked. On a socket for all addresses,
     only the ancillary data of a datagram tell and set that address, and asyncio's transports have none.
     """
 
-    def __init__(self, udp: socket.socket, answers: Answers, loop: LoopThread) -> None:
+    def __init__(self, udp: socket.socket, responder: DnsResponder, loop: LoopThread) -> None:
         self._socket = udp
-        self._answers = answers
+        self._responder = responder
         self._loop = loop
-        self._waiting = 0
+        self._pending_questions = 0
         udp.settimeout(0)
         if udp.family == socket.AF_INET:
             udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
@@ -125,26 +128,26 @@ class _Datagrams:
 
     def _receive(self) -> None:
         try:
-            question, destination, _, client = self._socket.recvmsg(_LONGEST_DATAGRAM, _ANCILLARY_BYTES)
+            question, destination, _, client = self._socket.recvmsg(_MAX_DATAGRAM_BYTES, _ANCILLARY_BYTES)
         except OSError:
             # Such as a datagram with a wrong checksum.
             return
-        if self._waiting < QUESTIONS_AT_ONCE:
-            self._waiting += 1
-            self._loop.spawn(self._answer(question, client, [_as_source(*each) for each in destination]))
+        if self._pending_questions < MAX_PENDING_UDP_QUESTIONS:
+            self._pending_questions += 1
+            self._loop.spawn(self._answer(question, client, [_to_source_address(*each) for each in destination]))
 
     async def _answer(self, question: bytes, client: tuple[str, int], source: list[_Ancillary]) -> None:
         try:
-            answer = await self._answers.answer(question, is_udp=True)
+            answer = await self._responder.answer(question, is_udp=True)
         finally:
-            self._waiting -= 1
+            self._pending_questions -= 1
         if answer is not None:
             # The server may have been closed meanwhile, or its buffer be full. The client asks again.
             with suppress(OSError):
                 self._socket.sendmsg([answer], source, 0, client)
 
 
-def _as_source(level: int, kind: int, destination: bytes) -> _Ancillary:
+def _to_source_address(level: int, kind: int, destination: bytes) -> _Ancillary:
     """Return the source of an answer, from the destination of its question: ip(7), ipv6(7).
 
     The route chooses the interface, except for a link-local address, which is only valid on its own.
@@ -156,22 +159,22 @@ def _as_source(level: int, kind: int, destination: bytes) -> _Ancillary:
     return level, kind, _IN6_PKTINFO.pack(address, interface if ip_address(address).is_link_local else 0)
 
 
-class _Connections:
-    """Questions by TCP: RFC 7766. Each message follows its length, in two bytes."""
+class _DnsTcpHandler:
+    """Answers DNS questions by TCP (RFC 7766). Each message follows its length, in two bytes."""
 
-    def __init__(self, answers: Answers) -> None:
-        self._answers = answers
-        self._open = 0
+    def __init__(self, responder: DnsResponder) -> None:
+        self._responder = responder
+        self._open_connections = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer the questions of one connection."""
-        self._open += 1
-        is_accepted = self._open <= CONNECTIONS
+        self._open_connections += 1
+        is_accepted = self._open_connections <= MAX_CONNECTIONS
         try:
             while is_accepted:
-                async with asyncio.timeout(IDLE_S):
+                async with asyncio.timeout(IDLE_TIMEOUT_S):
                     length = int.from_bytes(await reader.readexactly(2), "big")
-                    answer = await self._answers.answer(await reader.readexactly(length), is_udp=False)
+                    answer = await self._responder.answer(await reader.readexactly(length), is_udp=False)
                     if answer is None:
                         break
                     writer.write(len(answer).to_bytes(2, "big") + answer)
@@ -180,19 +183,19 @@ class _Connections:
             # The client has gone, or is idle.
             pass
         finally:
-            self._open -= 1
+            self._open_connections -= 1
             writer.close()
 
 
-def _bind(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list[tuple[socket.socket, socket.socket]]:
+def _bind_sockets(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list[tuple[socket.socket, socket.socket]]:
     """Return a socket for TCP and one for UDP on each address of the host that this machine has."""
     where = join_address(spec.host, spec.port)
     pairs = []
     try:
-        for family, address in addresses_of(spec.host):
+        for family, address in resolve_addresses(spec.host):
             try:
                 tcp, udp = (
-                    sockets.enter_context(_bound(family, kind, address, spec.port, is_shared=is_shared))
+                    sockets.enter_context(_create_bound_socket(family, kind, address, spec.port, is_shared=is_shared))
                     for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM)
                 )
             except OSError as error:
@@ -208,7 +211,9 @@ def _bind(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list[tuple[s
     return pairs
 
 
-def _bound(family: int, kind: socket.SocketKind, address: str, port: int, *, is_shared: bool) -> socket.socket:
+def _create_bound_socket(
+    family: int, kind: socket.SocketKind, address: str, port: int, *, is_shared: bool
+) -> socket.socket:
     bound = socket.socket(family, kind)
     try:
         # For UDP, because others may use the same port on all addresses: 5353 is also that of multicast DNS, such as of

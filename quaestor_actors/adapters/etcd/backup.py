@@ -16,7 +16,7 @@ from quaestor_actors.core.backup.elections import list_groups
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.agreement_text import parse_agreement
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.group import Group
+from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.spec import Slot
@@ -31,106 +31,116 @@ from quaestor_actors.core.store import (
 
 T = TypeVar("T")
 
-PATIENCE_S = 10.0
-"""How long a failed call is repeated. etcd may elect a leader, or restart."""
-RETRY_S = 0.2
+RETRY_TIMEOUT_S = 10.0
+"""The seconds for which a failed call is repeated. etcd may elect a leader, or restart."""
+RETRY_DELAY_S = 0.2
 PAGE_BYTES = 2_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stored:
-    """What etcd has at one revision."""
+class EtcdSnapshot:
+    """The lasting data that etcd has at one revision."""
 
-    highest: int
-    """No token or revision that it has handed out is higher."""
-    groups: Mapping[str, Group]
+    highest_revision: int
+    """An upper bound of all tokens and revisions that etcd has handed out."""
+    groups: Mapping[str, GroupState]
     values: Mapping[ValueName, str]
     jobs: Mapping[str, str]
     """The records of floating jobs, by their agents."""
     steps: Mapping[str, str]
-    """Likewise of one-off steps."""
+    """The records of one-off steps, by their agents."""
     running_steps: frozenset[str]
     """The one-off steps that a host runs now."""
     claims: frozenset[Slot]
-    """The floating members that a host has."""
+    """The floating members that a host has claimed."""
     hosts: frozenset[str]
-    """Those that the cluster's agreement lists; empty: there is none."""
+    """The hosts that the cluster's agreement lists; empty: there is no agreement."""
     sources: Mapping[str, str]
-    """By `keys.source_key`."""
+    """The texts that identify the source of backups, by `keys.build_backup_source_key`."""
 
 
-async def repeat(call: Callable[[], Awaitable[T]]) -> T:
+async def call_with_retries(call: Callable[[], Awaitable[T]]) -> T:
     """Make a call until etcd answers. It must do no harm if it takes effect twice.
 
     Raises:
-        StoreError: etcd refuses it, or has not answered for `PATIENCE_S`.
+        StoreError: etcd refuses it, or has not answered for `RETRY_TIMEOUT_S`.
     """
     give_up_at = None
     while True:
         try:
             return await call()
         except StoreUnavailableError as error:
-            give_up_at = give_up_at or time.monotonic() + PATIENCE_S
+            give_up_at = give_up_at or time.monotonic() + RETRY_TIMEOUT_S
             if isinstance(error, StoreFullError) or time.monotonic() > give_up_at:
                 raise
-        await asyncio.sleep(RETRY_S)
+        await asyncio.sleep(RETRY_DELAY_S)
 
 
-async def create_source(etcd: EtcdStore, key: str) -> str:
+async def ensure_backup_source(etcd: EtcdStore, key: str) -> str:
     """Write a random text into a key unless it has one; return why etcd refuses that, or an empty text.
 
     Raises:
         StoreError: etcd does not answer.
     """
-    if (await repeat(partial(etcd.get, key))).entries:
+    if (await call_with_retries(partial(etcd.get, key))).entries:
         return ""
     put, is_missing = Put(key=key, value=os.urandom(16).hex()), HasRevision(key=key, mod_revision=0)
     try:
-        await repeat(partial(etcd.transact, [put], conditions=[is_missing]))
+        await call_with_retries(partial(etcd.transact, [put], conditions=[is_missing]))
     except (StoreFullError, StoreDeniedError) as error:
         return str(error)
     return ""
 
 
-async def read_stored(etcd: EtcdStore, cluster: str) -> Stored:
+async def read_snapshot(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
     """Return the data of all groups, and those of a cluster unless its name is empty.
 
     Raises:
         StoreError: etcd refuses, or does not answer.
     """
     # If etcd forgets the revision meanwhile, everything is read again.
-    return await repeat(partial(_read_stored, etcd, cluster))
+    return await call_with_retries(partial(_read_snapshot_once, etcd, cluster))
 
 
-async def _read_stored(etcd: EtcdStore, cluster: str) -> Stored:
+async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
     revision = (await etcd.get(keys.OFFSET_KEY)).revision
 
     async def read(prefix: str) -> AsyncIterator[KeyValue]:
-        async with aclosing(etcd.pages(prefix, page_bytes=PAGE_BYTES, revision=revision)) as pages:
+        async with aclosing(etcd.iter_pages(prefix, page_bytes=PAGE_BYTES, revision=revision)) as pages:
             async for page in pages:
                 for entry in page.entries:
                     yield entry
 
     entries = {each.key: each async for each in read(keys.PREFIX)}
     if cluster:
-        entries |= {each.key: each async for each in read(cluster_keys.prefix_of(cluster))}
-    offsets = (read_offset(entries.get(key)) for key in (keys.OFFSET_KEY, cluster_keys.offset_key(cluster)))
+        entries |= {each.key: each async for each in read(cluster_keys.build_cluster_prefix(cluster))}
+    offsets = (read_offset(entries.get(key)) for key in (keys.OFFSET_KEY, cluster_keys.build_offset_key(cluster)))
     slots = {key: slot for key in entries if (slot := cluster_keys.parse_slot(key))}
-    agreement = entries.get(cluster_keys.agreement_key(cluster))
-    return Stored(
-        highest=revision + max(offsets),
+    agreement = entries.get(cluster_keys.build_agreement_key(cluster))
+    return EtcdSnapshot(
+        highest_revision=revision + max(offsets),
         groups=list_groups(entries.values()),
-        values={name: each.value async for each in read(keys.VALUES) if (name := keys.parse_value(each.key))},
-        jobs={s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.record_key(cluster, s)},
-        steps={s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.step_key(cluster, s)},
-        running_steps=frozenset(s.agent for s in slots.values() if _is_running(entries, cluster, s)),
-        claims=frozenset(s for key, s in slots.items() if key == cluster_keys.claim_key(cluster, s)),
+        values={
+            name: each.value async for each in read(keys.VALUES_PREFIX) if (name := keys.parse_value_key(each.key))
+        },
+        jobs={
+            s.agent: entries[key].value
+            for key, s in slots.items()
+            if key == cluster_keys.build_job_record_key(cluster, s)
+        },
+        steps={
+            s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.build_step_key(cluster, s)
+        },
+        running_steps=frozenset(s.agent for s in slots.values() if _is_step_running(entries, cluster, s)),
+        claims=frozenset(s for key, s in slots.items() if key == cluster_keys.build_claim_key(cluster, s)),
         hosts=frozenset() if agreement is None else parse_agreement(agreement.value).hosts,
-        sources={each.key: each.value async for each in read(keys.SOURCES)},
+        sources={each.key: each.value async for each in read(keys.SOURCES_PREFIX)},
     )
 
 
-def _is_running(entries: Mapping[str, KeyValue], cluster: str, step: Slot) -> bool:
+def _is_step_running(entries: Mapping[str, KeyValue], cluster: str, step: Slot) -> bool:
     """Return whether a step has no result yet: its record is as it was written together with the claim."""
-    claim, record = (entries.get(key(cluster, step)) for key in (cluster_keys.claim_key, cluster_keys.step_key))
+    claim, record = (
+        entries.get(key(cluster, step)) for key in (cluster_keys.build_claim_key, cluster_keys.build_step_key)
+    )
     return claim is not None and record is not None and record.mod_revision == claim.create_revision

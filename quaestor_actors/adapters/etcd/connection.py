@@ -12,11 +12,17 @@ from typing import Any, TypeVar
 
 import grpc
 
-from quaestor_actors.adapters.connections.server_connection import brief
+from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
-from quaestor_actors.core.etcd.space import ALARM_REMEDY, BUILT_IN_REMEDY, DELETE_REMEDY, FULL_REFUSAL, KEPT_REMEDY
+from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
+from quaestor_actors.core.etcd.space import (
+    ALARM_REMEDY,
+    BUILT_IN_REMEDY,
+    DATABASE_FULL_MESSAGE,
+    DELETE_REMEDY,
+    MANAGED_ETCD_REMEDY,
+)
 from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
@@ -27,13 +33,13 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.secret_file import PASSWORD_IN_USE, describe_failure, load_secret
+from quaestor_actors.util.secret_file import PASSWORD_IN_USE_RULES, describe_failure, load_secret
 
 KEEPALIVE_S = 6.0
-"""The pause between pings of a silent connection. etcd closes one that is pinged every 5 s or more often."""
+"""The seconds between pings of a silent connection. etcd closes one that is pinged every 5 s or more often."""
 
 _CHANNEL_OPTIONS = (
-    # A new connection each time. gRPC would otherwise reuse the one that hangs, with its back-off.
+    # A new connection each time. gRPC would otherwise reuse the one that hangs, with its backoff.
     ("grpc.use_local_subchannel_pool", 1),
     # The caller decides about retries.
     ("grpc.enable_retries", 0),
@@ -55,8 +61,8 @@ _NO_TOKEN = ""
 
 Answer = TypeVar("Answer")
 Metadata = tuple[tuple[str, str], ...]
-Read = Callable[[], Awaitable[Any]]
-"""Waits for the next message of a stream."""
+StreamReadFunction = Callable[[], Awaitable[Any]]
+"""A function that waits for the next message of a stream."""
 
 
 class EtcdConnection:
@@ -67,14 +73,14 @@ class EtcdConnection:
     """
 
     def __init__(
-        self, *, address: str, channel: grpc.aio.Channel, login: Login | None, timeout_s: float, log: logging.Logger
+        self, *, address: str, channel: grpc.aio.Channel, login: EtcdLogin | None, timeout_s: float, log: logging.Logger
     ) -> None:
-        """Take over the channel.
+        """Take ownership of the channel.
 
         Args:
-            address: The endpoint's, for people.
+            address: The endpoint's address, for people.
             channel: `close` closes it.
-            login: None: there is no user, or a client certificate names one.
+            login: None if there is no user, or a client certificate names one.
             timeout_s: The deadline of each call with one answer, unless the call has one of its own.
             log: For messages about the login.
         """
@@ -88,7 +94,7 @@ class EtcdConnection:
         self.maintenance = etcdrpc.MaintenanceStub(channel)
         self.version: str | None = None
         """The version of the server; empty: it does not tell; None: it was not asked."""
-        self.answers_early: bool | None = None
+        self.confirms_before_sync: bool | None = None
         """Whether the server confirms a change before that is on its disk; None: this is not known yet."""
         self._auth = etcdrpc.AuthStub(channel)
         self._channel = channel
@@ -96,24 +102,26 @@ class EtcdConnection:
         self._timeout_s = timeout_s
         self._log = log
         self._token: str | None = None
-        self._authenticating = asyncio.Lock()
+        self._authentication_lock = asyncio.Lock()
         self._calls: set[Any] = set()
         self._close_reason: str | None = None
-        self._closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._closed_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    async def ask(self, rpc: Any, request: Any, *, timeout_s: float | None = None) -> Any:
+    async def call_unary(self, rpc: Any, request: Any, *, timeout_s: float | None = None) -> Any:
         """Make a call with one answer."""
-        return await self._with_token(partial(self._ask, rpc, request, timeout_s or self._timeout_s))
+        return await self._send_with_token(partial(self._call_unary, rpc, request, timeout_s or self._timeout_s))
 
-    async def ask_stream(self, rpc: Any, request: Any, *, timeout_s: float) -> Any:
+    async def read_first_from_stream(self, rpc: Any, request: Any, *, timeout_s: float) -> Any:
         """Open a stream, and return its first answer; the deadline covers both."""
-        return await self._with_token(partial(self._ask_stream, rpc, request, timeout_s))
+        return await self._send_with_token(partial(self._read_first_from_stream, rpc, request, timeout_s))
 
     @asynccontextmanager
-    async def stream(self, rpc: Any, request: Any, *metadata: tuple[str, str]) -> AsyncIterator[Read]:
+    async def open_stream(
+        self, rpc: Any, request: Any, *metadata: tuple[str, str]
+    ) -> AsyncIterator[StreamReadFunction]:
         """Open a stream without a deadline, send the request, and keep it open until the block ends."""
-        token = await self._current_token()
-        async with self._stream(rpc, request, (*_metadata(token), *metadata), timeout_s=None) as read:
+        token = await self._ensure_token()
+        async with self._open_stream(rpc, request, (*_build_token_metadata(token), *metadata), timeout_s=None) as read:
             yield read
 
     async def close(self, reason: str) -> None:
@@ -121,35 +129,35 @@ class EtcdConnection:
         if self._close_reason is not None:
             return
         self._close_reason = reason
-        self._closed.set_result(None)
+        self._closed_future.set_result(None)
         # gRPC itself searches the stacks of all tasks for them, and misses some.
         for call in tuple(self._calls):
             call.cancel()
         await self._channel.close()
 
-    async def _with_token(self, send: Callable[[Metadata], Awaitable[Answer]]) -> Answer:
+    async def _send_with_token(self, send: Callable[[Metadata], Awaitable[Answer]]) -> Answer:
         """Send with our token, and once more with a new one if etcd refuses it: tokens expire."""
-        token = await self._current_token()
+        token = await self._ensure_token()
         try:
-            return await send(_metadata(token))
+            return await send(_build_token_metadata(token))
         except grpc.aio.AioRpcError as error:
             if self._login is None or not is_token_refused(error):
                 raise
-        return await send(_metadata(await self._current_token(refused=token)))
+        return await send(_build_token_metadata(await self._ensure_token(refused=token)))
 
-    async def _current_token(self, *, refused: str | None = None) -> str:
+    async def _ensure_token(self, *, refused: str | None = None) -> str:
         """Return a token other than the refused one; of several callers, only the first authenticates."""
         if self._login is None:
             return _NO_TOKEN
-        async with self._authenticating:
+        async with self._authentication_lock:
             if self._token == refused:
                 self._token = await self._authenticate(self._login)
             return self._token or _NO_TOKEN
 
-    async def _authenticate(self, login: Login) -> str:
+    async def _authenticate(self, login: EtcdLogin) -> str:
         request = etcdrpc.AuthenticateRequest(name=login.user, password=login.read_password())
         try:
-            answer = await self._ask(self._auth.Authenticate, request, self._timeout_s, ())
+            answer = await self._call_unary(self._auth.Authenticate, request, self._timeout_s, ())
         except grpc.aio.AioRpcError as error:
             if is_authentication_off(error):
                 self._log.warning("etcd at %s accepts every client: authentication is not enabled", self.address)
@@ -159,47 +167,47 @@ class EtcdConnection:
             raise
         return str(answer.token)
 
-    async def _ask(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
+    async def _call_unary(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
         self._check_open()
         call = rpc(request, timeout=timeout_s, metadata=metadata)
         self._calls.add(call)
         try:
-            return await self._unless_closed(call)
+            return await self._await_unless_closed(call)
         finally:
             self._calls.discard(call)
 
-    async def _ask_stream(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
-        async with self._stream(rpc, request, metadata, timeout_s=timeout_s) as read:
+    async def _read_first_from_stream(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
+        async with self._open_stream(rpc, request, metadata, timeout_s=timeout_s) as read:
             return await read()
 
     @asynccontextmanager
-    async def _stream(
+    async def _open_stream(
         self, rpc: Any, request: Any, metadata: Metadata, *, timeout_s: float | None
-    ) -> AsyncIterator[Read]:
+    ) -> AsyncIterator[StreamReadFunction]:
         self._check_open()
         call = rpc(timeout=timeout_s, metadata=metadata)
         self._calls.add(call)
         try:
             # If the stream has ended already, reading it raises the reason.
             with suppress(asyncio.InvalidStateError):
-                await self._unless_closed(call.write(request))
-            yield partial(self._read, call)
+                await self._await_unless_closed(call.write(request))
+            yield partial(self._read_message, call)
         finally:
             self._calls.discard(call)
             call.cancel()
 
-    async def _read(self, call: Any) -> Any:
+    async def _read_message(self, call: Any) -> Any:
         self._check_open()
-        answer = await self._unless_closed(call.read())
+        answer = await self._await_unless_closed(call.read())
         if answer is grpc.aio.EOF:
             raise StoreUnavailableError(f"{self.address} has ended a stream")
         return answer
 
-    async def _unless_closed(self, answer: Awaitable[Answer]) -> Answer:
+    async def _await_unless_closed(self, answer: Awaitable[Answer]) -> Answer:
         # Wait for the closing, too: a stream that is cancelled before it has begun never answers (grpc.aio).
         waiting = asyncio.ensure_future(answer)
         try:
-            both: set[asyncio.Future[Any]] = {waiting, self._closed}
+            both: set[asyncio.Future[Any]] = {waiting, self._closed_future}
             await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
             if not waiting.done():
                 self._check_open()
@@ -212,14 +220,14 @@ class EtcdConnection:
             raise
         finally:
             waiting.cancel()
-            waiting.add_done_callback(_look_at_failure)
+            waiting.add_done_callback(_consume_exception)
 
     def _check_open(self) -> None:
         if self._close_reason is not None:
             raise StoreUnavailableError(self._close_reason)
 
 
-def _look_at_failure(answer: asyncio.Future[Any]) -> None:
+def _consume_exception(answer: asyncio.Future[Any]) -> None:
     """Read the exception of an answer that may have lost its caller: asyncio reports others as unhandled."""
     if not answer.cancelled():
         answer.exception()
@@ -234,10 +242,10 @@ def open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
     if not spec.use_tls:
         return grpc.aio.insecure_channel(address, options=_CHANNEL_OPTIONS)
     # Imported only where it is needed, because it takes 10 MB.
-    from quaestor_actors.adapters.connections.tls import channel_credentials  # noqa: PLC0415
+    from quaestor_actors.adapters.connections.tls import load_channel_credentials  # noqa: PLC0415
 
     try:
-        credentials = channel_credentials(
+        credentials = load_channel_credentials(
             ca_certificate_file=spec.tls.ca_certificate_file,
             client_certificate=spec.tls.client_certificate,
             client_private_key_file=spec.tls.client_private_key_file,
@@ -247,7 +255,7 @@ def open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
     return grpc.aio.secure_channel(address, credentials, options=_CHANNEL_OPTIONS)
 
 
-def _metadata(token: str) -> Metadata:
+def _build_token_metadata(token: str) -> Metadata:
     return (("token", token),) if token else ()
 
 
@@ -256,12 +264,12 @@ def _metadata(token: str) -> Metadata:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Login:
+class EtcdLogin:
     """A user, and the place of the password."""
 
     user: str
     password_file: str | None
-    """The password is its first line; None: it is in the environment."""
+    """The file whose first line is the password; None: the password is in the environment."""
     environ: Mapping[str, str] = field(repr=False)
 
     def read_password(self) -> str:
@@ -271,7 +279,7 @@ class Login:
             StoreDeniedError: There is no password, or it cannot be read.
         """
         if self.password_file is not None:
-            return self._read(self.password_file)
+            return self._read_password_file(self.password_file)
         password = self.environ.get(STORE_PASSWORD_VARIABLE)
         if not password:
             raise StoreDeniedError(
@@ -280,9 +288,9 @@ class Login:
             )
         return password
 
-    def _read(self, file: str) -> str:
+    def _read_password_file(self, file: str) -> str:
         try:
-            password = password_in(load_secret(file, PASSWORD_IN_USE, max_bytes=MAX_BYTES))
+            password = parse_password(load_secret(file, PASSWORD_IN_USE_RULES, max_bytes=MAX_BYTES))
         except OSError as error:
             raise StoreDeniedError(f"etcd's password: {describe_failure(file, error)}") from error
         except UnicodeDecodeError:
@@ -293,31 +301,31 @@ class Login:
         return password
 
 
-def login(spec: StoreSpec, environ: Mapping[str, str]) -> Login | None:
+def find_login(spec: StoreSpec, environ: Mapping[str, str]) -> EtcdLogin | None:
     """Return the login of the configuration, or else of the environment; None: there is none."""
     user = spec.user or environ.get(STORE_USER_VARIABLE)
-    return Login(user=user, password_file=spec.password_file, environ=environ) if user else None
+    return EtcdLogin(user=user, password_file=spec.password_file, environ=environ) if user else None
 
 
 # The meaning of errors. The texts are those of etcd's `api/v3rpc/rpctypes/error.go`; most cases differ only in
 # them.
 
 
-_SERVER = "etcdserver: "
-_NO_USER = "user name is empty"
-_TOKEN_REFUSED = ("invalid auth token", "revision of auth store is old", _NO_USER)
-_TOO_BUSY = "too many requests"
-_TOO_LARGE = ("request is too large", "grpc: received message larger than max")
-"""gRPC refuses requests that are 512 KB larger than etcd allows, in its own words."""
-_NO_SPACE = "mvcc: database space exceeded"
-_SAME_EVERYWHERE = frozenset(
+_ETCD_ERROR_PREFIX = "etcdserver: "
+_NO_USER_TEXT = "user name is empty"
+_TOKEN_REFUSED_TEXTS = ("invalid auth token", "revision of auth store is old", _NO_USER_TEXT)
+_TOO_BUSY_TEXT = "too many requests"
+_TOO_LARGE_TEXTS = ("request is too large", "grpc: received message larger than max")
+"""The texts for a request that is too large. gRPC uses its own for 512 KB more than etcd allows."""
+_NO_SPACE_TEXT = "mvcc: database space exceeded"
+_REQUEST_ERROR_CODES = frozenset(
     {
         grpc.StatusCode.INVALID_ARGUMENT,
         grpc.StatusCode.NOT_FOUND,
         grpc.StatusCode.OUT_OF_RANGE,
         grpc.StatusCode.PERMISSION_DENIED,
         grpc.StatusCode.UNAUTHENTICATED,
-        # The database is full. A server that is too busy uses this code or UNKNOWN; see `_TOO_BUSY`.
+        # The database is full. A server that is too busy uses this code or UNKNOWN; see `_TOO_BUSY_TEXT`.
         grpc.StatusCode.RESOURCE_EXHAUSTED,
         # The data of the servers differ.
         grpc.StatusCode.DATA_LOSS,
@@ -328,60 +336,60 @@ _SAME_EVERYWHERE = frozenset(
 Codes change with versions: a learner answered UNAVAILABLE before 3.6, and answers FAILED_PRECONDITION now."""
 
 
-def is_reason_to_leave(error: grpc.aio.AioRpcError) -> bool:
+def should_fail_over(error: grpc.aio.AioRpcError) -> bool:
     """Return whether another endpoint may succeed where this one failed."""
-    is_about_server = error.code() not in _SAME_EVERYWHERE or _details(error) == _TOO_BUSY
-    return is_about_server and not is_leader_changed(error)
+    is_about_server = error.code() not in _REQUEST_ERROR_CODES or _extract_details(error) == _TOO_BUSY_TEXT
+    return is_about_server and not has_leader_changed(error)
 
 
 def is_connection_lost(error: grpc.aio.AioRpcError) -> bool:
     """Return whether the server was not reached, or has ended."""
-    return error.code() is grpc.StatusCode.UNAVAILABLE and not _is_of_etcd(error)
+    return error.code() is grpc.StatusCode.UNAVAILABLE and not _is_raised_by_etcd(error)
 
 
-def is_leader_changed(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether a new leader interrupted a read. The server knows the new leader, so it need not be left."""
-    return _details(error) == "leader changed"
+def has_leader_changed(error: grpc.aio.AioRpcError) -> bool:
+    """Return whether a new leader interrupted a read. The server knows that leader, so no failover is needed."""
+    return _extract_details(error) == "leader changed"
 
 
 def is_token_refused(error: grpc.aio.AioRpcError) -> bool:
     """Return whether a new token may help: the old one was missing, unknown or expired."""
-    return error.code() is grpc.StatusCode.UNAUTHENTICATED or _details(error) in _TOKEN_REFUSED
+    return error.code() is grpc.StatusCode.UNAUTHENTICATED or _extract_details(error) in _TOKEN_REFUSED_TEXTS
 
 
 def is_authentication_off(error: grpc.aio.AioRpcError) -> bool:
     """Return whether this etcd knows no users."""
-    return _details(error) == "authentication is not enabled"
+    return _extract_details(error) == "authentication is not enabled"
 
 
-def silence(address: str, timeout_s: float) -> StoreUnavailableError:
+def build_timeout_error(address: str, timeout_s: float) -> StoreUnavailableError:
     """Return the error for an endpoint that did not answer in time."""
     return StoreUnavailableError(f"no answer from {address} within {timeout_s:g} s")
 
 
-def store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: float) -> StoreError:
+def to_store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: float) -> StoreError:
     """Return the error of `core.store` for a failed call."""
-    details = _details(error)
+    details = _extract_details(error)
     match error.code():
         case grpc.StatusCode.DEADLINE_EXCEEDED:
-            return silence(address, timeout_s)
-        case grpc.StatusCode.RESOURCE_EXHAUSTED if details == _NO_SPACE:
+            return build_timeout_error(address, timeout_s)
+        case grpc.StatusCode.RESOURCE_EXHAUSTED if details == _NO_SPACE_TEXT:
             other = f"; unless quaestor keeps this etcd, also compact and defragment it, then {ALARM_REMEDY}"
-            remedy = BUILT_IN_REMEDY if address.startswith(UNIX_SCHEME) else KEPT_REMEDY + other
-            return StoreFullError(f"{address} {FULL_REFUSAL}: {remedy}; {DELETE_REMEDY}")
+            remedy = BUILT_IN_REMEDY if address.startswith(UNIX_SCHEME) else MANAGED_ETCD_REMEDY + other
+            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {DELETE_REMEDY}")
         case grpc.StatusCode.DATA_LOSS:
             remedy = "replace the one whose hash is alone (`etcdctl endpoint hashkv`), then run `etcdctl alarm disarm`"
             if address.startswith(UNIX_SCHEME):
                 remedy = "the peers daemons are correcting that"
             return StoreUnavailableError(f"{address} refuses all changes, as the data of its servers differ: {remedy}")
-        case _ if _is_of_etcd(error) and (is_reason_to_leave(error) or is_leader_changed(error)):
+        case _ if _is_raised_by_etcd(error) and (should_fail_over(error) or has_leader_changed(error)):
             return StoreUnavailableError(f"{address} cannot decide: {details}")
         case grpc.StatusCode.UNAVAILABLE:
             # gRPC's text is a chain of causes; the last one helps people.
             return StoreUnavailableError(f"no connection to {address}: {details.rsplit(': ', maxsplit=1)[-1]}")
         case grpc.StatusCode.NOT_FOUND if details == "requested lease not found":
             return LeaseNotFoundError(f"{address} has no such lease")
-        case grpc.StatusCode.INVALID_ARGUMENT if details == _NO_USER:
+        case grpc.StatusCode.INVALID_ARGUMENT if details == _NO_USER_TEXT:
             remedy = f"name them in the configuration, or by {STORE_USER_VARIABLE} and {STORE_PASSWORD_VARIABLE}"
             return StoreDeniedError(f"{address} requires a user and a password: {remedy}")
         case (
@@ -395,12 +403,12 @@ def store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: float) 
             return StoreUnavailableError(f"{address} fails: {code.name}: {details}")
 
 
-def _is_of_etcd(error: grpc.aio.AioRpcError) -> bool:
-    return (error.details() or "").startswith(_SERVER)
+def _is_raised_by_etcd(error: grpc.aio.AioRpcError) -> bool:
+    return (error.details() or "").startswith(_ETCD_ERROR_PREFIX)
 
 
-def _details(error: grpc.aio.AioRpcError) -> str:
-    details = brief(error.details()).removeprefix(_SERVER)
-    if details.startswith(_TOO_LARGE):
+def _extract_details(error: grpc.aio.AioRpcError) -> str:
+    details = to_printable_line(error.details()).removeprefix(_ETCD_ERROR_PREFIX)
+    if details.startswith(_TOO_LARGE_TEXTS):
         return "request is too large: write less at once, or raise --max-request-bytes of this etcd"
     return details

@@ -12,20 +12,20 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.core.etcd.faults import Version, numbers
+from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 
 _HEADER: Final = struct.Struct("=16xI4xI4xQ24xQ")
-"""Of a header page: the magic number, the size of pages, the root page, the number of the transaction."""
+"""The layout of a header page: the magic number, the page size, the root page, the transaction number."""
 _MAGIC: Final = 0xED0CDAED
-_PAGE: Final = struct.Struct("=8xHH4x")
+_PAGE_HEADER: Final = struct.Struct("=8xHH4x")
 """The beginning of each page: its kind, and the number of its elements."""
-_BRANCH: Final = 1
-_LEAF: Final = 2
+_BRANCH_PAGE: Final = 1
+_LEAF_PAGE: Final = 2
 _BRANCH_ELEMENT: Final = struct.Struct("=8xQ")
 _LEAF_ELEMENT: Final = struct.Struct("=4xIII")
 """The distance from the element to its key, and the sizes of the key and of the value behind it."""
 _BUCKET: Final = struct.Struct("=Q8x")
-_WITH_TERM: Final = (3, 5)
+_FIRST_VERSION_WITH_TERM: Final = (3, 5)
 """The first version that stores the term. It also does so in a cluster with older members."""
 
 
@@ -37,8 +37,8 @@ def read_database_version(file: Path) -> Version:
     """
     cluster, meta = _read_file(file, b"cluster", b"meta") or ({}, {})
     stored = (cluster.get(b"clusterVersion", b""), meta.get(b"storageVersion", b""))
-    versions = [numbers(each.decode("ascii", "ignore"))[:2] for each in stored]
-    return max([*versions, _WITH_TERM if b"term" in meta else ()])
+    versions = [parse_version(each.decode("ascii", "ignore"))[:2] for each in stored]
+    return max([*versions, _FIRST_VERSION_WITH_TERM if b"term" in meta else ()])
 
 
 def is_database_blank(file: Path) -> bool:
@@ -67,12 +67,12 @@ def _read_buckets(content: mmap.mmap, *names: bytes) -> list[dict[bytes, bytes]]
     _, root = max((transaction, page) for magic, _, page, transaction in headers if magic == _MAGIC)
 
     def walk(source: mmap.mmap | bytes, start: int) -> Iterator[tuple[bytes, bytes]]:
-        kind, count = _PAGE.unpack_from(source, start)
-        if kind not in {_BRANCH, _LEAF}:
+        kind, count = _PAGE_HEADER.unpack_from(source, start)
+        if kind not in {_BRANCH_PAGE, _LEAF_PAGE}:
             raise ValueError(f"a page of kind {kind}")
         for number in range(count):
-            at = start + _PAGE.size + number * _LEAF_ELEMENT.size
-            if kind == _BRANCH:
+            at = start + _PAGE_HEADER.size + number * _LEAF_ELEMENT.size
+            if kind == _BRANCH_PAGE:
                 yield from walk(content, _BRANCH_ELEMENT.unpack_from(source, at)[0] * page_size)
             else:
                 distance, key_size, value_size = _LEAF_ELEMENT.unpack_from(source, at)

@@ -12,28 +12,28 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.adapters.etcd.connection import EtcdConnection, login, open_channel
+from quaestor_actors.adapters.etcd.connection import EtcdConnection, find_login, open_channel
 from quaestor_actors.adapters.etcd.pages import fetch_page
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.adapters.machine.tcp_sockets import listeners
-from quaestor_actors.core.etcd.exposure import Url, parse_url
+from quaestor_actors.adapters.machine.tcp_sockets import list_listening_sockets
+from quaestor_actors.core.etcd.exposure import EtcdUrl, parse_url
 from quaestor_actors.core.location import ClientTls, is_loopback, join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreError
-from quaestor_actors.util.ports import addresses_of
+from quaestor_actors.util.ports import resolve_addresses
 
 TIMEOUT_S = 2.0
 
 
 async def probe_open_addresses(spec: StoreSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the open ones among the endpoints of an etcd, and among the addresses that its members advertise.
+    """Return those endpoints of an etcd, and advertised addresses of its members, that anybody can use.
 
     Args:
         spec: the etcd.
         environ: has the user and the password of a store that names none.
     """
-    clients = {Url(host, port, spec.use_tls) for host, port in spec.endpoints}
-    peers: set[Url] = set()
+    clients = {EtcdUrl(host, port, spec.use_tls) for host, port in spec.endpoints}
+    peers: set[EtcdUrl] = set()
     asked = tuple(clients)
     lists = await asyncio.gather(*(_list_members(spec, each.address, environ) for each in asked))
     for endpoint, answer in zip(asked, lists, strict=True):
@@ -47,31 +47,33 @@ async def probe_open_addresses(spec: StoreSpec, environ: Mapping[str, str]) -> t
 
 
 async def _list_members(spec: StoreSpec, address: str, environ: Mapping[str, str]) -> Any:
-    return await _ask(spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest())
+    return await _call_once(spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest())
 
 
-def _parse_urls(texts: list[str], host: str | None) -> list[Url]:
+def _parse_urls(texts: list[str], host: str | None) -> list[EtcdUrl]:
     """Return the URLs of a member. Those that mean its own machine get its host, or are left out without one."""
     urls = [url for url in map(parse_url, texts) if url is not None]
     own = [url for url in urls if is_loopback(url.host) or url.host in {"0.0.0.0", "::"}]  # noqa: S104 - only compared
     return [*(url for url in urls if url not in own), *(url._replace(host=host) for url in own if host is not None)]
 
 
-async def _probe_client_port(spec: StoreSpec, url: Url) -> str | None:
-    if (address := _find_outer_address(url)) is None:
+async def _probe_client_port(spec: StoreSpec, url: EtcdUrl) -> str | None:
+    if (address := _find_external_address(url)) is None:
         return None
-    authority = ClientTls(ca_certificate_file=spec.tls.ca_certificate_file)
-    anonymous = replace(spec, use_tls=url.use_tls, tls=authority, user=None, password_file=None)
+    ca_only_tls = ClientTls(ca_certificate_file=spec.tls.ca_certificate_file)
+    anonymous = replace(spec, use_tls=url.use_tls, tls=ca_only_tls, user=None, password_file=None)
     request = etcdrpc.RangeRequest(key=b"quaestor/", count_only=True, serializable=True)
-    return None if await _ask(anonymous, url.address, {}, lambda each: each.kv.Range, request) is None else address
+    return (
+        None if await _call_once(anonymous, url.address, {}, lambda each: each.kv.Range, request) is None else address
+    )
 
 
-async def _probe_peer_port(url: Url) -> str | None:
-    if (address := _find_outer_address(url)) is None:
+async def _probe_peer_port(url: EtcdUrl) -> str | None:
+    if (address := _find_external_address(url)) is None:
         return None
     tls = None
     if url.use_tls:
-        # The servers may have an authority of their own. Nothing is sent, and the content of the answer is not used.
+        # The servers may have a CA of their own. Nothing is sent, and the content of the answer is not used.
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     try:
@@ -82,29 +84,29 @@ async def _probe_peer_port(url: Url) -> str | None:
     return None if page is None else address
 
 
-def _find_outer_address(url: Url) -> str | None:
+def _find_external_address(url: EtcdUrl) -> str | None:
     """Return the address at which a network reaches the same socket; None: there is none, or that is unknown."""
     try:
-        if not all(is_loopback(address) for _, address in addresses_of(url.host)):
+        if not all(is_loopback(address) for _, address in resolve_addresses(url.host)):
             return url.address
-        wide = [each.address for each in listeners(url.port) if ip_address(each.address).is_unspecified]
+        wide = [each.address for each in list_listening_sockets(url.port) if ip_address(each.address).is_unspecified]
     except OSError:
         return None
     return join_address(wide[0], url.port) if wide else None
 
 
-async def _ask(spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any) -> Any:
+async def _call_once(spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any) -> Any:
     """Return the answer to one call on a connection of its own; None: it is refused, or does not come."""
     try:
         connection = EtcdConnection(
             address=address,
             channel=open_channel(spec, address),
-            login=login(spec, environ),
+            login=find_login(spec, environ),
             timeout_s=TIMEOUT_S,
             log=logging.getLogger("etcd"),
         )
         try:
-            return await connection.ask(find_rpc(connection), request)
+            return await connection.call_unary(find_rpc(connection), request)
         finally:
             await connection.close("it has answered")
     except (TimeoutError, grpc.aio.AioRpcError, StoreError):

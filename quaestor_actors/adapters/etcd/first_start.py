@@ -1,4 +1,4 @@
-"""Finds the data of an etcd that lacks its log, and removes that of a first start which has stored nothing.
+"""Detects etcd data whose log is missing, and removes the data of a first start that stored nothing.
 
 etcd creates its database, then its log, and only then writes the members into the log. It takes any log for data of an
 earlier start. So after a kill in between, it would run without members for good, and never serve.
@@ -12,7 +12,7 @@ from pathlib import Path
 from quaestor_actors.adapters.etcd.database import is_database_blank
 from quaestor_actors.adapters.etcd.wal import has_log, is_log_blank
 
-LOST_LOG = "its log is gone, and only its database is left"
+LOST_LOG_REASON = "its log is gone, and only its database is left"
 
 
 def has_lost_log(directory: Path, log: Path | None = None) -> bool:
@@ -24,7 +24,7 @@ def undo_unfinished_start(directory: Path, log: Path | None = None) -> None:
     """Remove the database and the log if both are blank. Call this only while no etcd runs in the directory.
 
     Args:
-        directory: the one that holds `member`.
+        directory: the directory that holds `member`.
         log: the directory of the write-ahead log, if that is not in its usual place.
 
     Raises:

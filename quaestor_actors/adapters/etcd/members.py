@@ -1,4 +1,4 @@
-"""The requests with which a keeper looks after one server of etcd: its members, its history, its file, its alarms."""
+"""The requests with which a keeper manages one etcd server: its members, history, file and alarms."""
 
 from __future__ import annotations
 
@@ -14,119 +14,121 @@ from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.etcd.membership import ListedMember
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
-CHANGE_S: Final = 5.0
-"""etcd refuses to change its members until all have been connected for five seconds."""
-DEFRAGMENT_S: Final = 300.0
-WRITERS: Final = 20
-"""So many empty entries are under way together, and share a wait for the disk."""
+CHANGE_TIMEOUT_S: Final = 5.0
+"""The timeout of a change. etcd refuses to change its members until all have been connected for 5 s."""
+DEFRAGMENT_TIMEOUT_S: Final = 300.0
+CONCURRENT_WRITERS: Final = 20
+"""The number of empty entries that are under way together, and share a wait for the disk."""
 
-_NO_KEY: Final = b"quaestor/etcd/none"
-_NO_SPACE: Final = 1
-_CORRUPT: Final = 2
-"""The numbers of the alarms."""
+_UNUSED_KEY: Final = b"quaestor/etcd/none"
+_NO_SPACE_ALARM: Final = 1
+_CORRUPT_ALARM: Final = 2
+"""etcd's number for the alarm CORRUPT."""
 
 
-class EtcdMembers(EtcdStore):
-    """An etcd that quaestor keeps. Errors are those of a store."""
+class EtcdAdminClient(EtcdStore):
+    """A client that manages an etcd that quaestor keeps. It raises the errors of a store."""
 
-    async def members(self, *, is_certain: bool = True) -> tuple[ListedMember, ...]:
-        """Return all members, as a majority knows them; not certain: as this server alone does."""
-        async with self._asking() as connection:
-            if is_certain:
+    async def list_members(self, *, is_linearizable: bool = True) -> tuple[ListedMember, ...]:
+        """Return all members as a majority knows them, or without `is_linearizable` as this server alone does."""
+        async with self._use_connection() as connection:
+            if is_linearizable:
                 # The list itself is that of one server, which may be behind. It is up to date after this read.
                 first = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
-                await connection.ask(connection.kv.Range, first)
-            found = await connection.ask(connection.cluster.MemberList, etcdrpc.MemberListRequest())
-        return tuple(map(_listed, found.members))
+                await connection.call_unary(connection.kv.Range, first)
+            found = await connection.call_unary(connection.cluster.MemberList, etcdrpc.MemberListRequest())
+        return tuple(map(_to_listed_member, found.members))
 
-    async def remove(self, member_id: str) -> None:
+    async def remove_member(self, member_id: str) -> None:
         """Remove a member."""
         await self._change_members("MemberRemove", etcdrpc.MemberRemoveRequest(ID=int(member_id, 16)))
 
-    async def add(self, url: str) -> None:
+    async def add_member(self, url: str) -> None:
         """Add a member that is about to start."""
         await self._change_members("MemberAdd", etcdrpc.MemberAddRequest(peerURLs=[url]))
 
-    async def move(self, member_id: str, url: str) -> None:
+    async def update_peer_url(self, member_id: str, url: str) -> None:
         """Give a member another URL for its peers."""
         await self._change_members("MemberUpdate", etcdrpc.MemberUpdateRequest(ID=int(member_id, 16), peerURLs=[url]))
 
     async def move_leader(self, member_id: str) -> None:
         """Have another member lead. Only the leader takes this request."""
-        async with self._asking(CHANGE_S) as connection:
+        async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
             request = etcdrpc.MoveLeaderRequest(targetID=int(member_id, 16))
-            await connection.ask(connection.maintenance.MoveLeader, request, timeout_s=CHANGE_S)
+            await connection.call_unary(connection.maintenance.MoveLeader, request, timeout_s=CHANGE_TIMEOUT_S)
 
     async def _change_members(self, method: str, request: Any) -> None:
-        async with self._asking(CHANGE_S) as connection:
-            await connection.ask(getattr(connection.cluster, method), request, timeout_s=CHANGE_S)
+        async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
+            await connection.call_unary(getattr(connection.cluster, method), request, timeout_s=CHANGE_TIMEOUT_S)
 
-    async def status(self) -> EtcdStatus:
+    async def read_status(self) -> EtcdStatus:
         """Return the state of the server."""
-        async with self._asking() as connection:
-            return parse_status(await connection.ask(connection.maintenance.Status, etcdrpc.StatusRequest()))
+        async with self._use_connection() as connection:
+            return parse_status(await connection.call_unary(connection.maintenance.Status, etcdrpc.StatusRequest()))
 
-    async def read_compacted(self) -> int:
+    async def read_compacted_revision(self) -> int:
         """Return the revision at which the server's history begins. It reads its whole database for it."""
-        async with self._asking(DEFRAGMENT_S) as connection:
-            answer = await connection.ask(
-                connection.maintenance.HashKV, etcdrpc.HashKVRequest(), timeout_s=DEFRAGMENT_S
+        async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
+            answer = await connection.call_unary(
+                connection.maintenance.HashKV, etcdrpc.HashKVRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
             )
         return max(0, int(answer.compact_revision))
 
     async def compact(self, revision: int) -> None:
-        """Have etcd delete all changes before a revision soon, unless it has; all present values stay."""
+        """Have etcd delete all changes before a revision soon, unless it has; all current values stay."""
         # If it is to wait for the end of that, 3.5.1 saves its database at a moment at which it must not:
         # https://github.com/etcd-io/etcd/blob/v3.5.1/server/etcdserver/v3_server.go#L240
-        async with self._asking(CHANGE_S) as connection:
+        async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
             try:
                 request = etcdrpc.CompactionRequest(revision=revision)
-                await connection.ask(connection.kv.Compact, request, timeout_s=CHANGE_S)
+                await connection.call_unary(connection.kv.Compact, request, timeout_s=CHANGE_TIMEOUT_S)
             except grpc.aio.AioRpcError as error:
                 if "has been compacted" not in (error.details() or ""):
                     raise
 
-    async def await_database(self) -> None:
+    async def wait_for_defragmentation(self) -> None:
         """Wait for the end of a defragmentation that a previous leader has asked for."""
-        async with self._asking(DEFRAGMENT_S) as connection:
-            request = etcdrpc.RangeRequest(key=_NO_KEY, serializable=True)
-            await connection.ask(connection.kv.Range, request, timeout_s=DEFRAGMENT_S)
+        async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
+            request = etcdrpc.RangeRequest(key=_UNUSED_KEY, serializable=True)
+            await connection.call_unary(connection.kv.Range, request, timeout_s=DEFRAGMENT_TIMEOUT_S)
 
     async def defragment(self) -> None:
         """Have the server write its file anew, without the free pages. It answers no read or write meanwhile."""
-        async with self._asking(DEFRAGMENT_S) as connection:
-            await connection.ask(connection.maintenance.Defragment, etcdrpc.DefragmentRequest(), timeout_s=DEFRAGMENT_S)
+        async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
+            await connection.call_unary(
+                connection.maintenance.Defragment, etcdrpc.DefragmentRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
+            )
 
     async def write_empty_entries(self, count: int) -> None:
         """Add entries to etcd's log that change no key and no revision."""
-        request, left = etcdrpc.DeleteRangeRequest(key=_NO_KEY), iter(range(count))
+        request, left = etcdrpc.DeleteRangeRequest(key=_UNUSED_KEY), iter(range(count))
 
         async def write() -> None:
             for _ in left:
-                async with self._asking(CHANGE_S) as connection:
-                    await connection.ask(connection.kv.DeleteRange, request, timeout_s=CHANGE_S)
+                async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
+                    await connection.call_unary(connection.kv.DeleteRange, request, timeout_s=CHANGE_TIMEOUT_S)
 
-        for result in await asyncio.gather(*(write() for _ in range(WRITERS)), return_exceptions=True):
+        for result in await asyncio.gather(*(write() for _ in range(CONCURRENT_WRITERS)), return_exceptions=True):
             if result is not None:
                 raise result
 
     async def clear_space_alarm(self) -> None:
-        """Have etcd take changes again, now that it has room."""
-        await self._clear_alarm(_NO_SPACE)
+        """Make etcd accept changes again, now that it has free space."""
+        await self._clear_alarm(_NO_SPACE_ALARM)
 
     async def clear_damage_alarm(self) -> None:
-        """Have etcd take changes again, now that its servers have the same data."""
-        await self._clear_alarm(_CORRUPT)
+        """Make etcd accept changes again, now that its servers have the same data."""
+        await self._clear_alarm(_CORRUPT_ALARM)
 
     async def _clear_alarm(self, kind: int) -> None:
-        async with self._asking() as connection:
-            ask = partial(connection.ask, connection.maintenance.Alarm)
+        async with self._use_connection() as connection:
+            ask = partial(connection.call_unary, connection.maintenance.Alarm)
             for alarm in (await ask(etcdrpc.AlarmRequest(alarm=kind))).alarms:
                 action = etcdrpc.AlarmRequest.DEACTIVATE
                 await ask(etcdrpc.AlarmRequest(action=action, memberID=alarm.memberID, alarm=alarm.alarm))
 
 
-def _listed(member: Any) -> ListedMember:
+def _to_listed_member(member: Any) -> ListedMember:
     return ListedMember(
         member_id=f"{member.ID:x}",
         name=member.name,

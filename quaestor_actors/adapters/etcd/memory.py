@@ -35,12 +35,12 @@ from quaestor_actors.core.store import (
     WatchBatch,
 )
 
-HISTORY_EVENTS = 10_000
+MAX_HISTORY_EVENTS = 10_000
 """The number of past changes that can be watched; older ones are compacted."""
 
 
 @dataclass(slots=True, kw_only=True)
-class _Lease:
+class _MemoryLease:
     ttl_s: float
     ends_at: float
     keys: set[str] = field(default_factory=set)
@@ -53,20 +53,20 @@ class MemoryStore:
         """Create an empty store.
 
         Args:
-            clock: Monotonic seconds, by which leases end. Every call looks at it, and a timer of the loop when a lease
+            clock: Monotonic seconds, by which leases end. Every call checks it, and a timer of the loop when a lease
                 is due to end.
         """
         self._clock = clock
         self._revision = 1
         self._entries: dict[str, KeyValue] = {}
-        self._leases: dict[int, _Lease] = {}
+        self._leases: dict[int, _MemoryLease] = {}
         self._lease_numbers = count(NO_LEASE + 1)
         self._history: deque[WatchBatch] = deque()
         self._history_events = 0
-        self._oldest = 1
+        self._oldest_revision = 1
         """The first revision that can be watched from."""
-        self._changed = asyncio.Event()
-        """Set and replaced at every change."""
+        self._change_event = asyncio.Event()
+        """The event that is set, and replaced, at every change."""
         self._timer: asyncio.TimerHandle | None = None
         self._is_closed = False
 
@@ -77,7 +77,7 @@ class MemoryStore:
 
     async def range(self, prefix: str) -> Listing:
         """Return all keys with the prefix."""
-        self._end_expired()
+        self._end_expired_leases()
         keys = sorted(key for key in self._entries if key.startswith(prefix))
         return Listing(revision=self._revision, entries=tuple(self._entries[key] for key in keys))
 
@@ -91,9 +91,9 @@ class MemoryStore:
 
     async def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""
-        self._end_expired()
+        self._end_expired_leases()
         was_there = key in self._entries
-        self._apply([Delete(key=key)])
+        self._apply_operations([Delete(key=key)])
         return was_there
 
     async def transact(self, operations: Sequence[Operation], *, conditions: Sequence[Condition] = ()) -> Outcome:
@@ -103,17 +103,17 @@ class MemoryStore:
             StoreDeniedError: there are too many operations, or two have the same key.
             LeaseNotFoundError: the lease of a put has ended; nothing was done.
         """
-        self._end_expired()
+        self._end_expired_leases()
         if len(operations) > MAX_OPERATIONS:
             raise StoreDeniedError(f"too many operations in a transaction: {len(operations)}, not {MAX_OPERATIONS}")
         if len({operation.key for operation in operations}) < len(operations):
             raise StoreDeniedError("a key is in two operations of one transaction")
-        if not all(self._holds(condition) for condition in conditions):
+        if not all(self._is_condition_met(condition) for condition in conditions):
             return Outcome(succeeded=False, revision=self._revision)
         for operation in operations:
             if isinstance(operation, Put) and operation.lease != NO_LEASE:
-                self._lease(operation.lease)
-        self._apply(operations)
+                self._require_lease(operation.lease)
+        self._apply_operations(operations)
         return Outcome(succeeded=True, revision=self._revision)
 
     async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
@@ -122,9 +122,9 @@ class MemoryStore:
         Raises:
             CompactedError: the store no longer has the revision, or the reader is too far behind.
         """
-        self._end_expired()
+        self._end_expired_leases()
         following = from_revision
-        pending = self._since(following)
+        pending = self._list_changes_since(following)
         yield WatchBatch(revision=self._revision)
         while True:
             if pending:
@@ -132,17 +132,17 @@ class MemoryStore:
             for batch in pending:
                 if events := tuple(event for event in batch.events if event.key.startswith(prefix)):
                     yield WatchBatch(revision=batch.revision, events=events)
-            pending = self._since(following)
+            pending = self._list_changes_since(following)
             if not pending:
-                await self._changed.wait()
+                await self._change_event.wait()
                 self._check_open()
-                pending = self._since(following)
+                pending = self._list_changes_since(following)
 
     async def grant(self, ttl_s: float) -> LeaseState:
         """Create a lease."""
-        self._end_expired()
+        self._end_expired_leases()
         lease = next(self._lease_numbers)
-        self._leases[lease] = _Lease(ttl_s=ttl_s, ends_at=self._clock() + ttl_s)
+        self._leases[lease] = _MemoryLease(ttl_s=ttl_s, ends_at=self._clock() + ttl_s)
         self._set_timer()
         return LeaseState(lease=lease, ttl_s=ttl_s, remaining_s=ttl_s)
 
@@ -152,8 +152,8 @@ class MemoryStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        self._end_expired()
-        found = self._lease(lease)
+        self._end_expired_leases()
+        found = self._require_lease(lease)
         found.ends_at = self._clock() + found.ttl_s
         return found.ttl_s
 
@@ -163,8 +163,8 @@ class MemoryStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        self._end_expired()
-        found = self._lease(lease)
+        self._end_expired_leases()
+        found = self._require_lease(lease)
         return LeaseState(lease=lease, ttl_s=found.ttl_s, remaining_s=found.ends_at - self._clock())
 
     async def revoke(self, lease: int) -> None:
@@ -173,7 +173,7 @@ class MemoryStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        self._end_expired()
+        self._end_expired_leases()
         self._end_lease(lease)
 
     async def close(self) -> None:
@@ -181,15 +181,15 @@ class MemoryStore:
         self._is_closed = True
         if self._timer is not None:
             self._timer.cancel()
-        self._changed.set()
+        self._change_event.set()
 
     def compact(self, revision: int) -> None:
-        """Forget all changes before a revision, which is at most the present one. No watch can begin there any more."""
+        """Forget all changes before a revision, which is at most the current one. No watch can begin there any more."""
         while self._history and self._history[0].revision < revision:
             self._history_events -= len(self._history.popleft().events)
-        self._oldest = max(self._oldest, revision)
+        self._oldest_revision = max(self._oldest_revision, revision)
 
-    def _end_expired(self) -> None:
+    def _end_expired_leases(self) -> None:
         """End all leases whose time is over; the timer may be late."""
         self._check_open()
         now = self._clock()
@@ -200,15 +200,15 @@ class MemoryStore:
         if self._is_closed:
             raise StoreUnavailableError("the store in memory is closed")
 
-    def _lease(self, lease: int) -> _Lease:
+    def _require_lease(self, lease: int) -> _MemoryLease:
         found = self._leases.get(lease)
         if found is None:
             raise LeaseNotFoundError(f"there is no lease {lease:x}")
         return found
 
     def _end_lease(self, lease: int) -> None:
-        keys = sorted(self._lease(lease).keys)
-        self._apply([Delete(key=key) for key in keys])
+        keys = sorted(self._require_lease(lease).keys)
+        self._apply_operations([Delete(key=key) for key in keys])
         del self._leases[lease]
 
     def _set_timer(self) -> None:
@@ -217,14 +217,14 @@ class MemoryStore:
             self._timer.cancel()
             self._timer = None
         if self._leases:
-            rest_s = min(found.ends_at for found in self._leases.values()) - self._clock()
-            self._timer = asyncio.get_running_loop().call_later(rest_s, self._expire)
+            remaining_s = min(found.ends_at for found in self._leases.values()) - self._clock()
+            self._timer = asyncio.get_running_loop().call_later(remaining_s, self._on_lease_timer)
 
-    def _expire(self) -> None:
-        self._end_expired()
+    def _on_lease_timer(self) -> None:
+        self._end_expired_leases()
         self._set_timer()
 
-    def _holds(self, condition: Condition) -> bool:
+    def _is_condition_met(self, condition: Condition) -> bool:
         entry = self._entries.get(condition.key)
         match condition:
             case HasLease():
@@ -234,7 +234,7 @@ class MemoryStore:
             case _:
                 assert_never(condition)
 
-    def _apply(self, operations: Iterable[Operation]) -> None:
+    def _apply_operations(self, operations: Iterable[Operation]) -> None:
         """Perform checked operations at the next revision. Without any change, the revision stays."""
         revision = self._revision + 1
         events: list[KeyValue | Deleted] = []
@@ -244,18 +244,18 @@ class MemoryStore:
                     events.append(self._put(operation, revision))
                 case Delete():
                     if (old := self._entries.pop(operation.key, None)) is not None:
-                        self._detach(old)
+                        self._detach_from_lease(old)
                         events.append(Deleted(key=old.key, mod_revision=revision))
                 case _:
                     assert_never(operation)
         if events:
             self._revision = revision
-            self._record(WatchBatch(revision=revision, events=tuple(events)))
+            self._record_batch(WatchBatch(revision=revision, events=tuple(events)))
 
     def _put(self, put: Put, revision: int) -> KeyValue:
         old = self._entries.get(put.key)
         if old is not None:
-            self._detach(old)
+            self._detach_from_lease(old)
         if put.lease != NO_LEASE:
             self._leases[put.lease].keys.add(put.key)
         created = revision if old is None else old.create_revision
@@ -263,24 +263,24 @@ class MemoryStore:
         self._entries[put.key] = entry
         return entry
 
-    def _detach(self, entry: KeyValue) -> None:
+    def _detach_from_lease(self, entry: KeyValue) -> None:
         if entry.lease != NO_LEASE:
             self._leases[entry.lease].keys.remove(entry.key)
 
-    def _record(self, batch: WatchBatch) -> None:
+    def _record_batch(self, batch: WatchBatch) -> None:
         self._history.append(batch)
         self._history_events += len(batch.events)
-        while self._history_events > HISTORY_EVENTS:
+        while self._history_events > MAX_HISTORY_EVENTS:
             self.compact(self._history[0].revision + 1)
-        changed, self._changed = self._changed, asyncio.Event()
+        changed, self._change_event = self._change_event, asyncio.Event()
         changed.set()
 
-    def _since(self, revision: int) -> list[WatchBatch]:
+    def _list_changes_since(self, revision: int) -> list[WatchBatch]:
         """Return the changes from a revision on.
 
         Raises:
             CompactedError: the store no longer has all of them.
         """
-        if revision < self._oldest:
-            raise CompactedError(f"revision {revision} is compacted; the oldest one known is {self._oldest}")
+        if revision < self._oldest_revision:
+            raise CompactedError(f"revision {revision} is compacted; the oldest one known is {self._oldest_revision}")
         return list(takewhile(lambda batch: batch.revision >= revision, reversed(self._history)))[::-1]

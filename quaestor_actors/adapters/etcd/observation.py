@@ -1,6 +1,6 @@
-"""Asks an etcd for its space and its open addresses, as a program: a process that has used gRPC must not fork.
+"""A program that reads an etcd's space and open addresses. A process that has used gRPC must not fork.
 
-It reads a pickled `StoreSpec` with its `SpaceRules` from its input, and writes the pickled result of `observe`.
+It reads a pickled `StoreSpec` with its `SpaceRules` from its input, and writes the pickled result of `observe_etcd`.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from contextlib import aclosing
 
 from quaestor_actors.adapters.etcd.exposure import probe_open_addresses
 from quaestor_actors.adapters.etcd.space import SpaceReader
-from quaestor_actors.core.etcd.space import Space, SpaceRules
+from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules
 from quaestor_actors.core.spec import StoreSpec
 
 
-async def observe(store: StoreSpec, rules: SpaceRules | None) -> tuple[tuple[str, ...], Space | None]:
+async def observe_etcd(store: StoreSpec, rules: SpaceRules | None) -> tuple[tuple[str, ...], DatabaseSpace | None]:
     """Return the open addresses, and the space; without rules, that is not read."""
     if rules is None:
         return await probe_open_addresses(store, os.environ), None
@@ -27,4 +27,4 @@ async def observe(store: StoreSpec, rules: SpaceRules | None) -> tuple[tuple[str
 
 
 if __name__ == "__main__":
-    pickle.dump(asyncio.run(observe(*pickle.load(sys.stdin.buffer))), sys.stdout.buffer)  # noqa: S301 - from its parent
+    pickle.dump(asyncio.run(observe_etcd(*pickle.load(sys.stdin.buffer))), sys.stdout.buffer)  # noqa: S301 - from its parent

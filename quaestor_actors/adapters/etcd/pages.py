@@ -10,12 +10,12 @@ from quaestor_actors.core.location import UNIX_SCHEME, split_address
 if TYPE_CHECKING:
     import ssl
 
-MAX_BYTES = 4_000_000
-"""The metrics have about 150 KB."""
+MAX_PAGE_BYTES = 4_000_000
+"""The most bytes that are read of a page. The metrics have about 150 KB."""
 
 
 async def fetch_page(
-    address: str, path: str, *, tls: ssl.SSLContext | None, timeout_s: float, max_bytes: int = MAX_BYTES
+    address: str, path: str, *, tls: ssl.SSLContext | None, timeout_s: float, max_bytes: int = MAX_PAGE_BYTES
 ) -> bytes | None:
     """Return the first bytes of a page, with its headers; None: the server has answered with anything but success.
 

@@ -13,12 +13,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
-from quaestor_actors.adapters.etcd.backup import read_stored, repeat
+from quaestor_actors.adapters.etcd.backup import call_with_retries, read_snapshot
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.backup import changes, elections
 from quaestor_actors.core.backup.contents import Backup
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.job.record import Record, text_of
+from quaestor_actors.core.job.record import JobHistory, format_job_record
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.revision_offset import choose_offset, read_offset
 from quaestor_actors.core.spec import Slot
@@ -26,26 +26,26 @@ from quaestor_actors.core.store import Condition, HasLease, HasRevision, Operati
 from quaestor_actors.errors import OperationError
 
 LEASE_S = 10.0
-"""The groups go on so long after a restore was killed."""
-RENEW_S = 1.0
-TAKE_OVER_S = 30.0
-POLL_S = 0.05
+"""The time to live of the restore's lease. The groups continue this long after a restore was killed."""
+RENEW_INTERVAL_S = 1.0
+TAKE_OVER_TIMEOUT_S = 30.0
+POLL_INTERVAL_S = 0.05
 
 
-class Restore:
-    """One restore."""
+class BackupRestorer:
+    """Performs one restore of a backup."""
 
     _etcd: EtcdStore
 
     def __init__(self, backup: Backup, *, by: str) -> None:
         """Change nothing yet. `by` names the user, for the reasons that leaders get."""
         self._backup = backup
-        self._by = by
+        self._requester = by
         self._lease = 0
         self.has_begun = False
         """Whether etcd may have a part of the backup."""
 
-    async def run(self, etcd: EtcdStore, cluster: str, jobs: Mapping[str, Record]) -> None:
+    async def run(self, etcd: EtcdStore, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
         """Restore the groups, and the records of a cluster.
 
         Args:
@@ -58,87 +58,98 @@ class Restore:
             StoreError: etcd refuses, or does not answer.
         """
         self._etcd = etcd
-        self._lease = (await repeat(partial(self._etcd.grant, LEASE_S))).lease
-        renewing = asyncio.create_task(self._renew())
+        self._lease = (await call_with_retries(partial(self._etcd.grant, LEASE_S))).lease
+        renewing = asyncio.create_task(self._keep_lease_alive())
         try:
-            await self._take_over()
-            present = await read_stored(self._etcd, "")
-            for batch in changes.divide(changes.list_operations(self._backup, present.values)):
+            await self._acquire_leadership()
+            current = await read_snapshot(self._etcd, "")
+            for batch in changes.split_into_batches(changes.list_operations(self._backup, current.values)):
                 await self._write(batch)
             if cluster:
                 await self._write_records(cluster, jobs)
-            if source := self._backup.source:
+            if source := self._backup.source_id:
                 # Only now may the next backup replace this one.
                 await self._write(
-                    [Put(key=keys.source_key(self._backup.cluster, self._backup.only_group), value=source)]
+                    [Put(key=keys.build_backup_source_key(self._backup.cluster, self._backup.only_group), value=source)]
                 )
-            await self._stand_back()
+            await self._release_leadership()
         finally:
             renewing.cancel()
             # Otherwise it ends by itself.
             with suppress(StoreError):
                 await self._etcd.revoke(self._lease)
 
-    async def _renew(self) -> None:
+    async def _keep_lease_alive(self) -> None:
         while True:
-            await asyncio.sleep(RENEW_S)
+            await asyncio.sleep(RENEW_INTERVAL_S)
             # If the lease ends, the next write fails.
             with suppress(StoreError):
                 await self._etcd.keep_alive(self._lease)
 
-    async def _take_over(self) -> None:
+    async def _acquire_leadership(self) -> None:
         """Return when this restore leads all groups, and has its key. Leaders may save their work until then."""
-        give_up_at = time.monotonic() + TAKE_OVER_S
+        give_up_at = time.monotonic() + TAKE_OVER_TIMEOUT_S
         while True:
-            listing = await repeat(partial(self._etcd.range, keys.PREFIX))
+            listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
             entries = {entry.key: entry for entry in listing.entries}
             restoring, groups = entries.get(keys.RESTORING_KEY), elections.list_groups(listing.entries)
             if restoring is not None and restoring.lease == self._lease:
                 return
             leaders = elections.find_leaders(groups, self._lease)
-            if operations := list(elections.take_over(groups, self._backup.groups, self._lease, self._by)):
-                for batch in changes.divide(operations):
-                    await repeat(partial(self._etcd.transact, batch))
+            if operations := list(elections.plan_takeover(groups, self._backup.groups, self._lease, self._requester)):
+                for batch in changes.split_into_batches(operations):
+                    await call_with_retries(partial(self._etcd.transact, batch))
             elif restoring is None and not leaders:
                 self.has_begun = True
-                own = Put(key=keys.RESTORING_KEY, value=self._by, lease=self._lease)
+                own = Put(key=keys.RESTORING_KEY, value=self._requester, lease=self._lease)
                 await self._write_with_offset([own], keys.OFFSET_KEY, HasRevision(key=own.key, mod_revision=0))
                 continue
             if time.monotonic() > give_up_at:
                 busy = ", ".join(f"{leader} still leads {group}" for group, leader in leaders.items())
                 why = busy if restoring is None else f"the restore of {restoring.value} still runs"
-                raise OperationError(f"{why or 'the leaders still change'} after {TAKE_OVER_S:g} s")
-            await asyncio.sleep(POLL_S)
+                raise OperationError(f"{why or 'the leaders still change'} after {TAKE_OVER_TIMEOUT_S:g} s")
+            await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def _write_records(self, cluster: str, jobs: Mapping[str, Record]) -> None:
+    async def _write_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
         """Write each batch with a new offset: a host reads a job's record only when the job gets another token."""
-        records = {cluster_keys.record_key(cluster, Slot(agent, 1)): text_of(each) for agent, each in jobs.items()}
-        records |= {cluster_keys.step_key(cluster, Slot(agent, 1)): each for agent, each in self._backup.steps.items()}
-        for batch in changes.divide(Put(key=key, value=value) for key, value in records.items()):
-            while not await self._write_with_offset(batch, cluster_keys.offset_key(cluster), self._is_restoring):
+        records = {
+            cluster_keys.build_job_record_key(cluster, Slot(agent, 1)): format_job_record(each)
+            for agent, each in jobs.items()
+        }
+        records |= {
+            cluster_keys.build_step_key(cluster, Slot(agent, 1)): each for agent, each in self._backup.steps.items()
+        }
+        for batch in changes.split_into_batches(Put(key=key, value=value) for key, value in records.items()):
+            while not await self._write_with_offset(
+                batch, cluster_keys.build_offset_key(cluster), self._restore_key_condition
+            ):
                 # The batch may have been written without an answer. This raises an error if the cause is another one.
                 await self._write([])
 
     async def _write_with_offset(self, operations: Sequence[Operation], key: str, condition: Condition) -> bool:
         """Raise the offset in a key, together with some operations; return whether that is known to have succeeded."""
-        listing = await repeat(partial(self._etcd.get, key))
+        listing = await call_with_retries(partial(self._etcd.get, key))
         entries = {entry.key: entry for entry in listing.entries}
-        highest = max(self._backup.highest, listing.revision + read_offset(entries.get(key)))
+        highest = max(self._backup.highest_revision, listing.revision + read_offset(entries.get(key)))
         put = Put(key=key, value=str(choose_offset(time.time(), highest)))
         conditions = [condition, cluster_keys.require_unchanged(entries, key)]
-        return (await repeat(partial(self._etcd.transact, [*operations, put], conditions=conditions))).succeeded
+        return (
+            await call_with_retries(partial(self._etcd.transact, [*operations, put], conditions=conditions))
+        ).succeeded
 
     async def _write(self, operations: Sequence[Operation]) -> None:
-        if not (await repeat(partial(self._etcd.transact, operations, conditions=[self._is_restoring]))).succeeded:
+        if not (
+            await call_with_retries(partial(self._etcd.transact, operations, conditions=[self._restore_key_condition]))
+        ).succeeded:
             raise OperationError("the restore has lost its lease in etcd")
 
     @property
-    def _is_restoring(self) -> Condition:
+    def _restore_key_condition(self) -> Condition:
         return HasLease(key=keys.RESTORING_KEY, lease=self._lease)
 
-    async def _stand_back(self) -> None:
-        await repeat(partial(self._etcd.delete, keys.RESTORING_KEY))
-        listing = await repeat(partial(self._etcd.range, keys.PREFIX))
+    async def _release_leadership(self) -> None:
+        await call_with_retries(partial(self._etcd.delete, keys.RESTORING_KEY))
+        listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
         for name, group in elections.list_groups(listing.entries).items():
             if group.members and group.leader is not None and group.leader.lease == self._lease:
-                await repeat(partial(self._etcd.transact, elections.stand_back(name, self._lease)))
+                await call_with_retries(partial(self._etcd.transact, elections.build_resignation(name, self._lease)))

@@ -7,12 +7,12 @@ import socket
 from collections.abc import Iterable
 from pathlib import Path
 
-from quaestor_actors.core.etcd.flags import flags_of
+from quaestor_actors.core.etcd.flags import parse_flags
 
 
 def remove_dead_sockets(arguments: Iterable[str]) -> None:
     """Remove the sockets at which an etcd with these arguments will listen, unless a process listens there."""
-    lists = (value for flag, value in flags_of(arguments).items() if flag.startswith("listen-"))
+    lists = (value for flag, value in parse_flags(arguments).items() if flag.startswith("listen-"))
     for url in ",".join(lists).split(","):
         scheme, _, path = url.partition("://")
         if scheme in {"unix", "unixs"} and Path(path).is_socket():

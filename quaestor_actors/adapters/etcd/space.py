@@ -13,21 +13,21 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.adapters.etcd.connection import EtcdConnection, is_reason_to_leave, login, open_channel
+from quaestor_actors.adapters.etcd.connection import EtcdConnection, find_login, open_channel, should_fail_over
 from quaestor_actors.adapters.etcd.pages import fetch_page
 from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage, measure_share
+from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules, compute_quota_usage, describe_shortage
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreDeniedError, StoreError
 from quaestor_actors.errors import OperationError
 
-INTERVAL_S = 10.0
-FIRST_INTERVAL_S = 2.0
-"""Until the first answer: etcd may start together with its reader."""
+READ_INTERVAL_S = 10.0
+INITIAL_READ_INTERVAL_S = 2.0
+"""The seconds between reads until the first answer: etcd may start together with its reader."""
 QUOTA_INTERVAL_S = 600.0
-"""The quota changes only with a restart of etcd, and the page that has it costs far more than the sizes."""
+"""The seconds between reads of the quota. It changes only with a restart, and costs far more than sizes."""
 TIMEOUT_S = 2.0
 
 _QUOTA_METRIC = b"etcd_server_quota_backend_bytes"
@@ -42,25 +42,28 @@ class SpaceReader:
         """Connect to nothing yet; `environ` has the user and the password of a store that names none."""
         self._rules = rules
         self._stores = [
-            [_Server(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
+            [_ServerSpaceReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
             for store in stores
         ]
 
-    async def read(self) -> Space | None:
+    async def read(self) -> DatabaseSpace | None:
         """Return the space of the fullest server; None: no server tells it."""
         for servers in self._stores:
             if found := [each for each in await asyncio.gather(*(server.read() for server in servers)) if each]:
-                return max(found, key=lambda each: (each.has_alarm, measure_share(each, is_kept=self._rules.is_kept)))
+                return max(
+                    found,
+                    key=lambda each: (each.has_alarm, compute_quota_usage(each, is_managed=self._rules.is_managed)),
+                )
         return None
 
-    async def follow(self, report: Callable[[Space], None]) -> None:
+    async def report_changes(self, report: Callable[[DatabaseSpace], None]) -> None:
         """Report the space and each change of it, until the task is cancelled."""
         last = None
         async with aclosing(self):
             while True:
                 if (space := await self.read()) is not None and space != last:
                     report(last := space)
-                await asyncio.sleep(FIRST_INTERVAL_S if last is None else INTERVAL_S)
+                await asyncio.sleep(INITIAL_READ_INTERVAL_S if last is None else READ_INTERVAL_S)
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -69,8 +72,8 @@ class SpaceReader:
                 await server.close()
 
 
-class _Server:
-    """One server, with a connection that stays open while it answers."""
+class _ServerSpaceReader:
+    """Reads the space of one server, over a connection that stays open while the server answers."""
 
     def __init__(self, spec: StoreSpec, address: str, rules: SpaceRules, environ: Mapping[str, str]) -> None:
         self._spec = spec
@@ -83,15 +86,15 @@ class _Server:
         self._term = 0
         self._log = logging.getLogger("etcd")
 
-    async def read(self) -> Space | None:
+    async def read(self) -> DatabaseSpace | None:
         try:
-            status = await self._ask_status()
+            status = await self._request_status()
         except (TimeoutError, grpc.aio.AioRpcError, StoreError) as error:
             # The users of the store report its outages.
             self._log.debug("%s does not tell its size: %r", self._address, error)
             await self.close()
             return None
-        return await self._read_metrics() if status is None else await self._read_status(status)
+        return await self._read_metrics() if status is None else await self._derive_space_from_status(status)
 
     async def close(self) -> None:
         connection, self._connection = self._connection, None
@@ -99,44 +102,44 @@ class _Server:
         if connection is not None:
             await connection.close("its size is not needed any more")
 
-    async def _ask_status(self) -> Any:
+    async def _request_status(self) -> Any:
         """Return the answer to `Status`; None: this user may not ask for it, as in some versions only root may."""
         if self._connection is None:
             self._connection = EtcdConnection(
                 address=self._address,
                 channel=open_channel(self._spec, self._address),
-                login=login(self._spec, self._environ),
+                login=find_login(self._spec, self._environ),
                 timeout_s=TIMEOUT_S,
                 log=self._log,
             )
         try:
-            return await self._connection.ask(self._connection.maintenance.Status, etcdrpc.StatusRequest())
+            return await self._connection.call_unary(self._connection.maintenance.Status, etcdrpc.StatusRequest())
         except StoreDeniedError:
             return None
         except grpc.aio.AioRpcError as error:
-            if is_reason_to_leave(error) and "permission denied" not in (error.details() or ""):
+            if should_fail_over(error) and "permission denied" not in (error.details() or ""):
                 raise
             return None
 
-    async def _read_status(self, status: Any) -> Space:
+    async def _derive_space_from_status(self, status: Any) -> DatabaseSpace:
         found = parse_status(status)
-        space = Space(
+        space = DatabaseSpace(
             size_bytes=found.size_bytes,
             used_bytes=found.used_bytes,
             quota_bytes=self._quota_bytes,
             has_alarm=found.is_full,
         )
         # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
-        is_short = describe_shortage(space, is_kept=self._rules.is_kept) is not None
+        is_short = describe_shortage(space, is_managed=self._rules.is_managed) is not None
         if is_short or status.raftTerm != self._term or time.monotonic() >= self._quota_due_at:
             self._term, self._quota_due_at = status.raftTerm, time.monotonic() + QUOTA_INTERVAL_S
             await self._read_metrics()
         return replace(space, quota_bytes=self._quota_bytes)
 
-    async def _read_metrics(self) -> Space | None:
-        """Note the quota on the page of metrics, and return the space that it shows; None: there is no such page."""
+    async def _read_metrics(self) -> DatabaseSpace | None:
+        """Store the quota on the page of metrics, and return the space that it shows; None: there is no such page."""
         try:
-            page = await fetch_page(self._address, "/metrics", tls=self._make_context(), timeout_s=TIMEOUT_S) or b""
+            page = await fetch_page(self._address, "/metrics", tls=self._make_tls_context(), timeout_s=TIMEOUT_S) or b""
         except (OSError, OperationError) as error:
             self._log.debug("%s does not tell its quota: %r", self._address, error)
             return None
@@ -146,15 +149,15 @@ class _Server:
         if size is None or used is None:
             return None
         is_full = 0 < self._quota_bytes <= size
-        return Space(size_bytes=size, used_bytes=used, quota_bytes=self._quota_bytes, has_alarm=is_full)
+        return DatabaseSpace(size_bytes=size, used_bytes=used, quota_bytes=self._quota_bytes, has_alarm=is_full)
 
-    def _make_context(self) -> Any:
+    def _make_tls_context(self) -> Any:
         if not self._spec.use_tls:
             return None
         # Imported only where it is needed, because it takes 10 MB.
-        from quaestor_actors.adapters.connections.tls import client_context  # noqa: PLC0415
+        from quaestor_actors.adapters.connections.tls import load_client_context  # noqa: PLC0415
 
-        return client_context(**asdict(self._spec.tls))
+        return load_client_context(**asdict(self._spec.tls))
 
 
 def _find_metric(page: bytes, name: bytes) -> int | None:

@@ -8,16 +8,16 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
-_ERRORS: Final = 8
-_USED: Final = 9
-"""The numbers of the fields `errors` and `dbSizeInUse`."""
+_ERRORS_FIELD: Final = 8
+_USED_BYTES_FIELD: Final = 9
+"""The number of the protobuf field `dbSizeInUse`; `_ERRORS_FIELD` is that of `errors`."""
 
 
 def parse_status(status: Any) -> EtcdStatus:
     """Return the state of a server, from its answer."""
     unknown = UnknownFieldSet(status)
     fields = [(field.field_number, field.data) for field in map(unknown.__getitem__, range(len(unknown)))]
-    errors = b" ".join(data for number, data in fields if number == _ERRORS)
+    errors = b" ".join(data for number, data in fields if number == _ERRORS_FIELD)
     return EtcdStatus(
         member_id=f"{status.header.member_id:x}",
         has_leader=bool(status.leader),
@@ -25,7 +25,7 @@ def parse_status(status: Any) -> EtcdStatus:
         revision=status.header.revision,
         log_index=status.raftIndex,
         size_bytes=status.dbSize,
-        used_bytes=dict(fields).get(_USED, status.dbSize),
+        used_bytes=dict(fields).get(_USED_BYTES_FIELD, status.dbSize),
         is_full=b"NOSPACE" in errors,
         is_damaged=b"CORRUPT" in errors,
     )

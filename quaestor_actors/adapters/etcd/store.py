@@ -20,21 +20,21 @@ from typing import Any, assert_never
 
 import grpc
 
-from quaestor_actors.adapters.connections.server_connection import brief
+from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.adapters.etcd.connection import (
     EtcdConnection,
-    Read,
+    StreamReadFunction,
+    build_timeout_error,
+    find_login,
+    has_leader_changed,
     is_connection_lost,
-    is_leader_changed,
-    is_reason_to_leave,
-    login,
     open_channel,
-    silence,
-    store_error,
+    should_fail_over,
+    to_store_error,
 )
 from quaestor_actors.adapters.etcd.stubs import etcdrpc, kv_pb2
-from quaestor_actors.core.diagnosis.problems import data_loss_of_etcd, of_etcd
-from quaestor_actors.core.etcd import faults
+from quaestor_actors.core.diagnosis.problems import check_etcd_version, describe_etcd_data_loss_risk
+from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.spec import StoreSpec
@@ -63,24 +63,24 @@ from quaestor_actors.core.store import (
 RESPONSE_TIMEOUT_S = 2.0
 
 WRITE_TIMEOUT_S = 1.0
-"""A write on its way to a lost leader is never answered. Electing a new leader and writing again takes longer."""
+"""The timeout of a write. One sent to a lost leader is never answered; an election and a retry take longer."""
 
-CONFIRMATION_PART = 3
-"""A majority has at least this part of the lease's time to confirm it, so that an etcd with a slow disk is not left."""
+CONFIRMATION_TTL_DIVISOR = 3
+"""A majority gets at least the lease's time divided by this to confirm it, lest a slow disk cause failover."""
 
-CONFIRMATION_TRIES = 3
-"""The leader may change between two calls, and a server may learn of it a moment later."""
+MAX_CONFIRMATION_ATTEMPTS = 3
+"""The most attempts to confirm a renewal. The leader may change between two calls, unknown to a server."""
 
-PAGE_KEYS = 5_000
+MAX_PAGE_KEYS = 5_000
 """The most keys that one call lists."""
 FIRST_PAGE_KEYS = 20
-"""So many are listed before the size of the values is known."""
+"""The number of keys that are listed before the size of the values is known."""
 
-_NEEDS_LEADER = ("hasleader", "true")
-"""Without it, a server that is cut off from the others keeps a watch open, silently."""
+_REQUIRE_LEADER_METADATA = ("hasleader", "true")
+"""The metadata without which a server that is cut off from the others keeps a watch open, silently."""
 
 _FIRST_KEY = b"\0"
-_NO_END = b"\0"
+_OPEN_RANGE_END = b"\0"
 """The end of a range without an end."""
 
 
@@ -118,56 +118,56 @@ class EtcdStore:
         self._keep_alive_timeout_s = keep_alive_timeout_s or response_timeout_s
         self._readable_key = readable_key.encode()
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
-        self._turn = 0
-        """How often the store has left an endpoint."""
+        self._failovers = 0
+        """The number of times that the store has left an endpoint for the next one."""
         self._known_versions: set[str] = set()
         self._connection: EtcdConnection | None = None
         self._has_answered = False
-        """Whether the present endpoint has answered."""
-        self._has_others = False
-        """Whether the present endpoint is known to be one of several members."""
+        """Whether the current endpoint has answered."""
+        self._has_other_members = False
+        """Whether the current endpoint is known to be one of several members."""
         self._is_closed = False
-        self._is_sound = False
+        self._has_safe_versions = False
         """Whether all servers that answered are of versions that lose no data."""
 
     @property
     def address(self) -> str:
-        """The endpoint of the present or next call, for people."""
-        return self._addresses[self._turn % len(self._addresses)]
+        """The endpoint of the current or next call, for people."""
+        return self._addresses[self._failovers % len(self._addresses)]
 
     async def range(self, prefix: str) -> Listing:
         """Return all keys that begin with the prefix, as of the newest revision (linearizable)."""
-        first, end = _prefix_range(prefix)
+        first, end = _compute_prefix_range(prefix)
         entries: list[KeyValue] = []
         revision = 0
         while True:
-            page = await self._read_page(first, end, revision, PAGE_KEYS)
+            page = await self._read_page(first, end, revision, MAX_PAGE_KEYS)
             revision = revision or page.header.revision
-            entries.extend(map(_key_value, page.kvs))
-            if not page.more:
+            entries.extend(map(_to_key_value, page.kvs))
+            if not page.has_more_parts:
                 # Keys that are not UTF-8 may sort differently as bytes than as texts.
                 return Listing(revision=revision, entries=tuple(sorted(entries, key=lambda entry: entry.key)))
             first = page.kvs[-1].key + b"\0"
 
-    async def pages(self, prefix: str, *, page_bytes: int, revision: int = 0) -> AsyncGenerator[Listing, None]:
+    async def iter_pages(self, prefix: str, *, page_bytes: int, revision: int = 0) -> AsyncGenerator[Listing, None]:
         """Yield all keys that begin with the prefix, in parts of about a size, as of a revision; 0: the newest one."""
-        first, end = _prefix_range(prefix)
-        most = FIRST_PAGE_KEYS
+        first, end = _compute_prefix_range(prefix)
+        key_limit = FIRST_PAGE_KEYS
         while True:
-            page = await self._read_page(first, end, revision, most)
+            page = await self._read_page(first, end, revision, key_limit)
             revision = revision or page.header.revision
-            yield Listing(revision=revision, entries=tuple(map(_key_value, page.kvs)))
-            if not page.more:
+            yield Listing(revision=revision, entries=tuple(map(_to_key_value, page.kvs)))
+            if not page.has_more_parts:
                 return
             first = page.kvs[-1].key + b"\0"
             # The next keys may have larger values.
-            most = max(1, min(PAGE_KEYS, 4 * most, most * page_bytes // page.ByteSize()))
+            key_limit = max(1, min(MAX_PAGE_KEYS, 4 * key_limit, key_limit * page_bytes // page.ByteSize()))
 
     async def get(self, key: str) -> Listing:
         """Return one key as of the newest revision (linearizable); without entries if it does not exist."""
-        async with self._asking() as connection:
-            answer = await connection.ask(connection.kv.Range, etcdrpc.RangeRequest(key=key.encode()))
-        return Listing(revision=answer.header.revision, entries=tuple(map(_key_value, answer.kvs)))
+        async with self._use_connection() as connection:
+            answer = await connection.call_unary(connection.kv.Range, etcdrpc.RangeRequest(key=key.encode()))
+        return Listing(revision=answer.header.revision, entries=tuple(map(_to_key_value, answer.kvs)))
 
     async def put(self, key: str, value: str, *, lease: int = NO_LEASE) -> int:
         """Write a key, and return the revision.
@@ -175,14 +175,16 @@ class EtcdStore:
         Raises:
             LeaseNotFoundError: the lease has ended; nothing was written.
         """
-        answer = await self._change(
-            lambda connection: connection.kv.Put, _put_request(Put(key=key, value=value, lease=lease))
+        answer = await self._send_write(
+            lambda connection: connection.kv.Put, _build_put_request(Put(key=key, value=value, lease=lease))
         )
         return int(answer.header.revision)
 
     async def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""
-        answer = await self._change(lambda connection: connection.kv.DeleteRange, _delete_request(Delete(key=key)))
+        answer = await self._send_write(
+            lambda connection: connection.kv.DeleteRange, _build_delete_request(Delete(key=key))
+        )
         return bool(answer.deleted)
 
     async def transact(self, operations: Sequence[Operation], *, conditions: Sequence[Condition] = ()) -> Outcome:
@@ -194,57 +196,63 @@ class EtcdStore:
         """
         if len(operations) > MAX_OPERATIONS:
             raise StoreDeniedError(f"too many operations in a transaction: {len(operations)}, not {MAX_OPERATIONS}")
-        answer = await self._change(lambda connection: connection.kv.Txn, _transaction_request(operations, conditions))
+        answer = await self._send_write(
+            lambda connection: connection.kv.Txn, _build_transaction_request(operations, conditions)
+        )
         return Outcome(succeeded=answer.succeeded, revision=answer.header.revision)
 
     async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
         """Yield all changes of keys with the prefix, from a revision on, past changes first.
 
-        The revision of a batch is that of its last change. It may be less than the store's present revision, because a
+        The revision of a batch is that of its last change. It may be less than the store's current revision, because a
         long past comes in several batches.
 
         Raises:
             CompactedError: the store no longer has the revision.
         """
-        async with self._asking() as connection:
+        async with self._use_connection() as connection:
             # This read brings a lagging server up to date, whose low revision would look like lost data. It also renews
             # an expired login, which a watch would report as missing permission.
-            first, end = _prefix_range(prefix)
-            await connection.ask(connection.kv.Range, etcdrpc.RangeRequest(key=first, range_end=end, count_only=True))
+            first, end = _compute_prefix_range(prefix)
+            await connection.call_unary(
+                connection.kv.Range, etcdrpc.RangeRequest(key=first, range_end=end, count_only=True)
+            )
             await self._warn_of_version(connection)
             async with AsyncExitStack() as stack:
-                stream = connection.stream(connection.watch.Watch, _watch_request(prefix, from_revision), _NEEDS_LEADER)
+                stream = connection.open_stream(
+                    connection.watch.Watch, _build_watch_request(prefix, from_revision), _REQUIRE_LEADER_METADATA
+                )
                 async with asyncio.timeout(self._timeout_s):
                     read = await stack.enter_async_context(stream)
-                    created = await self._next(connection, read)
+                    created = await self._read_watch_response(connection, read)
                 yield WatchBatch(revision=created.header.revision)
                 while True:
-                    answer = await self._next(connection, read)
+                    answer = await self._read_watch_response(connection, read)
                     if answer.events:
-                        events = tuple(map(_change_of, answer.events))
+                        events = tuple(map(_parse_watch_event, answer.events))
                         yield WatchBatch(revision=events[-1].mod_revision, events=events)
 
     async def grant(self, ttl_s: float) -> LeaseState:
         """Create a lease. etcd counts in whole seconds, and grants at least a little more than its election timeout."""
         request = etcdrpc.LeaseGrantRequest(TTL=max(1, math.ceil(ttl_s)))
-        answer = await self._change(lambda connection: connection.lease.LeaseGrant, request)
+        answer = await self._send_write(lambda connection: connection.lease.LeaseGrant, request)
         return LeaseState(lease=answer.ID, ttl_s=float(answer.TTL), remaining_s=float(answer.TTL))
 
     async def keep_alive(self, lease: int) -> float:
         """Renew a lease for its whole time, and return that time.
 
-        One server answers this call: the leader, or a former leader. Before 3.5.13 and 3.4.31, a leader whose disk
-        hangs goes on confirming leases that the others have ended under a new leader. So the store then asks a majority
+        One server answers this call: the leader, or a previous leader. Before 3.5.13 and 3.4.31, a leader whose disk
+        hangs keeps confirming leases that the others have ended under a new leader. So the store then asks a majority
         whether the leader is still the same. Only then does the answer count, be it yes or no.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        for _ in range(CONFIRMATION_TRIES):
-            kept = await self._renew(lease)
-            patience_s = max(self._keep_alive_timeout_s, kept.TTL / CONFIRMATION_PART)
+        for _ in range(MAX_CONFIRMATION_ATTEMPTS):
+            kept = await self._renew_lease(lease)
+            confirmation_timeout_s = max(self._keep_alive_timeout_s, kept.TTL / CONFIRMATION_TTL_DIVISOR)
             # The first answer has the term from before the lease was renewed.
-            if await self._leaders_term(patience_s) != kept.header.raft_term:
+            if await self._read_leader_term(confirmation_timeout_s) != kept.header.raft_term:
                 continue
             if kept.TTL <= 0:
                 raise LeaseNotFoundError(f"{self.address} has no lease {lease:x}")
@@ -257,10 +265,12 @@ class EtcdStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        async with self._asking() as connection:
-            answer = await connection.ask(connection.lease.LeaseTimeToLive, etcdrpc.LeaseTimeToLiveRequest(ID=lease))
+        async with self._use_connection() as connection:
+            answer = await connection.call_unary(
+                connection.lease.LeaseTimeToLive, etcdrpc.LeaseTimeToLiveRequest(ID=lease)
+            )
             if answer.TTL < 0:
-                raise _no_lease(connection, lease)
+                raise _build_missing_lease_error(connection, lease)
             return LeaseState(lease=lease, ttl_s=float(answer.grantedTTL), remaining_s=float(answer.TTL))
 
     async def revoke(self, lease: int) -> None:
@@ -269,7 +279,7 @@ class EtcdStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        await self._change(lambda connection: connection.lease.LeaseRevoke, etcdrpc.LeaseRevokeRequest(ID=lease))
+        await self._send_write(lambda connection: connection.lease.LeaseRevoke, etcdrpc.LeaseRevokeRequest(ID=lease))
 
     async def close(self) -> None:
         """Close the store. Its watches end."""
@@ -283,152 +293,165 @@ class EtcdStore:
         self._spec = spec
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._keep_alive_timeout_s = keep_alive_timeout_s or self._timeout_s
-        self._turn, self._is_sound = 0, False
+        self._failovers, self._has_safe_versions = 0, False
         connection, self._connection = self._connection, None
         if connection is not None:
             await connection.close(f"the settings for {connection.address} have changed")
 
-    async def data_loss(self) -> str:
+    async def explain_data_loss_risk(self) -> str:
         """Return why this etcd may lose data, with the remedy; empty: it does not, as far as its servers tell."""
-        if not self._is_sound:
+        if not self._has_safe_versions:
             for address in self._addresses:
-                if reason := data_loss_of_etcd(await self._version_at(address), where=address):
+                if reason := describe_etcd_data_loss_risk(await self._fetch_version_at(address), where=address):
                     return reason
-            self._is_sound = True
+            self._has_safe_versions = True
         # A server that did not answer then may be in use now.
-        async with self._asking() as connection:
-            return data_loss_of_etcd(await self._version_of(connection), where=connection.address)
+        async with self._use_connection() as connection:
+            return describe_etcd_data_loss_risk(await self._get_cached_version(connection), where=connection.address)
 
-    async def _version_at(self, address: str) -> str:
+    async def _fetch_version_at(self, address: str) -> str:
         """Return the version of one server; empty: it does not tell, or does not answer."""
         connection = self._connect(address)
         try:
-            return await self._version_of(connection)
+            return await self._get_cached_version(connection)
         except (TimeoutError, grpc.aio.AioRpcError, StoreError):
             return ""
         finally:
             await connection.close("its version is known")
 
-    async def _version_of(self, connection: EtcdConnection) -> str:
+    async def _get_cached_version(self, connection: EtcdConnection) -> str:
         """Return the version of a server; empty: it does not tell."""
         if connection.version is None:
-            connection.version = await self._ask_version(connection)
+            connection.version = await self._request_version(connection)
         return connection.version
 
-    async def _ask_version(self, connection: EtcdConnection) -> str:
+    async def _request_version(self, connection: EtcdConnection) -> str:
         try:
-            return str((await connection.ask(connection.maintenance.Status, etcdrpc.StatusRequest())).version)
+            return str((await connection.call_unary(connection.maintenance.Status, etcdrpc.StatusRequest())).version)
         except grpc.aio.AioRpcError as error:
-            if is_reason_to_leave(error) and error.code() is not grpc.StatusCode.UNIMPLEMENTED:
+            if should_fail_over(error) and error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                 raise
             # A proxy, or a user without the permission; everything else may work.
-            self._log.debug("%s does not tell its version: %s", connection.address, brief(error.details()))
+            self._log.debug("%s does not tell its version: %s", connection.address, to_printable_line(error.details()))
             return ""
 
     async def _warn_of_version(self, connection: EtcdConnection) -> None:
-        """Log the known faults of the server's version, once for each version.
+        """Log the known bugs of the server's version, once for each version.
 
         An etcd at a Unix socket belongs to the peers daemon, which starts it in such a way that they do no harm.
         """
         if connection.is_local:
             return
-        version = await self._version_of(connection)
-        if version not in self._known_versions and (found := of_etcd(version, where=connection.address)) is not None:
+        version = await self._get_cached_version(connection)
+        if (
+            version not in self._known_versions
+            and (found := check_etcd_version(version, where=connection.address)) is not None
+        ):
             self._log.warning("%s: %s. Remedy: %s", found.where, found.what, found.remedy)
         self._known_versions.add(version)
 
-    async def _renew(self, lease: int) -> Any:
+    async def _renew_lease(self, lease: int) -> Any:
         timeout_s = self._keep_alive_timeout_s
-        async with self._asking(timeout_s) as connection:
+        async with self._use_connection(timeout_s) as connection:
             request = etcdrpc.LeaseKeepAliveRequest(ID=lease)
-            return await connection.ask_stream(connection.lease.LeaseKeepAlive, request, timeout_s=timeout_s)
+            return await connection.read_first_from_stream(
+                connection.lease.LeaseKeepAlive, request, timeout_s=timeout_s
+            )
 
-    async def _leaders_term(self, timeout_s: float) -> int | None:
+    async def _read_leader_term(self, timeout_s: float) -> int | None:
         """Return the term of the leader that a majority follows; None: the leader is just changing."""
-        if (term := await self._only_members_term()) is not None:
+        if (term := await self._read_sole_member_term()) is not None:
             return term
-        async with self._asking(timeout_s) as connection:
+        async with self._use_connection(timeout_s) as connection:
             # This read is linearizable: the leader answers only after a majority has confirmed it.
             request = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
             try:
-                return int((await connection.ask(connection.kv.Range, request, timeout_s=timeout_s)).header.raft_term)
+                return int(
+                    (await connection.call_unary(connection.kv.Range, request, timeout_s=timeout_s)).header.raft_term
+                )
             except grpc.aio.AioRpcError as error:
-                if is_leader_changed(error):
+                if has_leader_changed(error):
                     return None
                 raise
 
-    async def _only_members_term(self) -> int | None:
+    async def _read_sole_member_term(self) -> int | None:
         """Return the term of a server that is the only member of its etcd; None: it has others, or does not tell.
 
         No other server can replace it, so its own answer counts. A read could hang with its disk.
         """
-        if self._has_others:
+        if self._has_other_members:
             return None
         timeout_s = self._keep_alive_timeout_s
-        async with self._asking(timeout_s) as connection:
+        async with self._use_connection(timeout_s) as connection:
             try:
-                found = await connection.ask(
+                found = await connection.call_unary(
                     connection.cluster.MemberList, etcdrpc.MemberListRequest(), timeout_s=timeout_s
                 )
             except grpc.aio.AioRpcError as error:
-                self._log.debug("%s does not tell its members: %s", connection.address, brief(error.details()))
+                self._log.debug(
+                    "%s does not tell its members: %s", connection.address, to_printable_line(error.details())
+                )
                 return None
         # A proxy lists itself, without a member's number.
-        self._has_others = [each.ID for each in found.members] != [found.header.member_id or None]
-        return None if self._has_others else int(found.header.raft_term)
+        self._has_other_members = [each.ID for each in found.members] != [found.header.member_id or None]
+        return None if self._has_other_members else int(found.header.raft_term)
 
-    async def _change(self, rpc: Callable[[EtcdConnection], Any], request: Any) -> Any:
+    async def _send_write(self, rpc: Callable[[EtcdConnection], Any], request: Any) -> Any:
         timeout_s = self._write_timeout_s
-        async with self._asking(timeout_s) as connection:
-            if connection.answers_early is None:
-                is_old = faults.has(faults.ANSWERS_EARLY, faults.numbers(await self._version_of(connection)))
-                connection.answers_early = is_old and await self._only_members_term() is not None
-            answer = await connection.ask(rpc(connection), request, timeout_s=timeout_s)
-            if connection.answers_early:
+        async with self._use_connection(timeout_s) as connection:
+            if connection.confirms_before_sync is None:
+                is_old = known_bugs.has_bug(
+                    known_bugs.EARLY_ACK_BUG, known_bugs.parse_version(await self._get_cached_version(connection))
+                )
+                connection.confirms_before_sync = is_old and await self._read_sole_member_term() is not None
+            answer = await connection.call_unary(rpc(connection), request, timeout_s=timeout_s)
+            if connection.confirms_before_sync:
                 # It answers this read only when the change is on its disk.
                 read = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
-                await connection.ask(connection.kv.Range, read, timeout_s=timeout_s)
+                await connection.call_unary(connection.kv.Range, read, timeout_s=timeout_s)
             return answer
 
-    async def _read_page(self, first: bytes, end: bytes, revision: int, most: int) -> Any:
-        request = etcdrpc.RangeRequest(key=first, range_end=end, limit=most, revision=revision)
-        async with self._asking() as connection:
-            return await connection.ask(connection.kv.Range, request)
+    async def _read_page(self, first: bytes, end: bytes, revision: int, key_limit: int) -> Any:
+        request = etcdrpc.RangeRequest(key=first, range_end=end, limit=key_limit, revision=revision)
+        async with self._use_connection() as connection:
+            return await connection.call_unary(connection.kv.Range, request)
 
-    async def _next(self, connection: EtcdConnection, read: Read) -> Any:
+    async def _read_watch_response(self, connection: EtcdConnection, read: StreamReadFunction) -> Any:
         answer = await read()
         if answer.compact_revision:
             raise CompactedError(f"the revision is compacted; the oldest one known is {answer.compact_revision}")
         if answer.canceled:
-            raise StoreUnavailableError(f"{connection.address} has ended a watch: {brief(answer.cancel_reason)}")
+            raise StoreUnavailableError(
+                f"{connection.address} has ended a watch: {to_printable_line(answer.cancel_reason)}"
+            )
         return answer
 
     @asynccontextmanager
-    async def _asking(self, timeout_s: float | None = None) -> AsyncIterator[EtcdConnection]:
-        """Give the connection for some calls. Failures become errors of `core.store`, and end the connection."""
+    async def _use_connection(self, timeout_s: float | None = None) -> AsyncIterator[EtcdConnection]:
+        """Provide the connection for some calls. Failures become errors of `core.store`, and end the connection."""
         timeout_s = timeout_s or self._timeout_s
-        connection = self._open()
+        connection = self._ensure_connection()
         try:
             yield connection
         except TimeoutError as error:
-            failure: StoreError = silence(connection.address, timeout_s)
+            failure: StoreError = build_timeout_error(connection.address, timeout_s)
             if not connection.is_local:
-                await self._leave(connection, failure)
+                await self._fail_over(connection, failure)
             raise failure from error
         except grpc.aio.AioRpcError as error:
-            failure = store_error(error, address=connection.address, timeout_s=timeout_s)
-            if is_connection_lost(error) if connection.is_local else is_reason_to_leave(error):
-                await self._leave(connection, failure)
+            failure = to_store_error(error, address=connection.address, timeout_s=timeout_s)
+            if is_connection_lost(error) if connection.is_local else should_fail_over(error):
+                await self._fail_over(connection, failure)
             raise failure from error
         if connection is self._connection and not self._has_answered:
             self._has_answered = True
             self._log.info("etcd answers at %s", connection.address)
 
-    def _open(self) -> EtcdConnection:
+    def _ensure_connection(self) -> EtcdConnection:
         if self._is_closed:
             raise StoreUnavailableError("the connection to etcd was closed")
         if self._connection is None:
-            self._has_answered = self._has_others = False
+            self._has_answered = self._has_other_members = False
             self._connection = self._connect(self.address)
         return self._connection
 
@@ -436,21 +459,21 @@ class EtcdStore:
         return EtcdConnection(
             address=address,
             channel=open_channel(self._spec, address),
-            login=login(self._spec, self._environ),
+            login=find_login(self._spec, self._environ),
             timeout_s=self._timeout_s,
             log=self._log,
         )
 
-    async def _leave(self, connection: EtcdConnection, failure: StoreError) -> None:
+    async def _fail_over(self, connection: EtcdConnection, failure: StoreError) -> None:
         # If several calls fail together, only the first one changes the endpoint.
         if self._connection is connection:
             self._connection = None
-            self._turn += 1
+            self._failovers += 1
             self._log.debug("%s; the next call goes to %s", failure, self.address)
         await connection.close(str(failure))
 
 
-def _no_lease(connection: EtcdConnection, lease: int) -> LeaseNotFoundError:
+def _build_missing_lease_error(connection: EtcdConnection, lease: int) -> LeaseNotFoundError:
     return LeaseNotFoundError(f"{connection.address} has no lease {lease:x}")
 
 
@@ -460,60 +483,60 @@ def _no_lease(connection: EtcdConnection, lease: int) -> LeaseNotFoundError:
 # escapes, so that they can be listed and logged. Such a key equals none of ours.
 
 
-def _prefix_range(prefix: str) -> tuple[bytes, bytes]:
+def _compute_prefix_range(prefix: str) -> tuple[bytes, bytes]:
     """Return the first key with a prefix, and the first key behind all of them."""
     first = prefix.encode()
     if not first:
-        return _FIRST_KEY, _NO_END
+        return _FIRST_KEY, _OPEN_RANGE_END
     # The last byte of UTF-8 is never 255.
     return first, first[:-1] + bytes([first[-1] + 1])
 
 
-def _put_request(put: Put) -> Any:
+def _build_put_request(put: Put) -> Any:
     """Return the request that writes a key."""
     return etcdrpc.PutRequest(key=put.key.encode(), value=put.value.encode(), lease=put.lease)
 
 
-def _delete_request(delete: Delete) -> Any:
+def _build_delete_request(delete: Delete) -> Any:
     """Return the request that deletes a key."""
     return etcdrpc.DeleteRangeRequest(key=delete.key.encode())
 
 
-def _transaction_request(operations: Sequence[Operation], conditions: Sequence[Condition]) -> Any:
+def _build_transaction_request(operations: Sequence[Operation], conditions: Sequence[Condition]) -> Any:
     """Return the request for a transaction."""
     return etcdrpc.TxnRequest(
-        compare=[compare for condition in conditions for compare in _compares(condition)],
-        success=[_request_op(operation) for operation in operations],
+        compare=[compare for condition in conditions for compare in _build_comparisons(condition)],
+        success=[_build_request_op(operation) for operation in operations],
     )
 
 
-def _watch_request(prefix: str, from_revision: int) -> Any:
+def _build_watch_request(prefix: str, from_revision: int) -> Any:
     """Return the request that creates a watch."""
-    first, end = _prefix_range(prefix)
-    # 0 would mean: from the present revision on.
+    first, end = _compute_prefix_range(prefix)
+    # 0 would mean: from the current revision on.
     creation = etcdrpc.WatchCreateRequest(key=first, range_end=end, start_revision=max(from_revision, 1))
     return etcdrpc.WatchRequest(create_request=creation)
 
 
-def _key_value(message: Any) -> KeyValue:
+def _to_key_value(message: Any) -> KeyValue:
     """Return a key from its message."""
     return KeyValue(
-        key=_text(message.key),
-        value=_text(message.value),
+        key=_decode_text(message.key),
+        value=_decode_text(message.value),
         create_revision=message.create_revision,
         mod_revision=message.mod_revision,
         lease=message.lease,
     )
 
 
-def _change_of(event: Any) -> KeyValue | Deleted:
+def _parse_watch_event(event: Any) -> KeyValue | Deleted:
     """Return a change from its message."""
     if event.type == kv_pb2.Event.DELETE:
-        return Deleted(key=_text(event.kv.key), mod_revision=event.kv.mod_revision)
-    return _key_value(event.kv)
+        return Deleted(key=_decode_text(event.kv.key), mod_revision=event.kv.mod_revision)
+    return _to_key_value(event.kv)
 
 
-def _compares(condition: Condition) -> Iterator[Any]:
+def _build_comparisons(condition: Condition) -> Iterator[Any]:
     key = condition.key.encode()
     match condition:
         case HasLease():
@@ -528,15 +551,15 @@ def _compares(condition: Condition) -> Iterator[Any]:
             assert_never(condition)
 
 
-def _request_op(operation: Operation) -> Any:
+def _build_request_op(operation: Operation) -> Any:
     match operation:
         case Put():
-            return etcdrpc.RequestOp(request_put=_put_request(operation))
+            return etcdrpc.RequestOp(request_put=_build_put_request(operation))
         case Delete():
-            return etcdrpc.RequestOp(request_delete_range=_delete_request(operation))
+            return etcdrpc.RequestOp(request_delete_range=_build_delete_request(operation))
         case _:
             assert_never(operation)
 
 
-def _text(raw: bytes) -> str:
+def _decode_text(raw: bytes) -> str:
     return raw.decode(errors="backslashreplace")

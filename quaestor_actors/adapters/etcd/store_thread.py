@@ -14,7 +14,7 @@ from typing import Any, Protocol, assert_never
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core import follower
 from quaestor_actors.core.registry import owner_record
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import (
     CompactedError,
     Delete,
@@ -28,25 +28,25 @@ from quaestor_actors.core.store import (
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
-    Checked,
     CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
     LeaseFailed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
+    ListAllKeys,
+    RevokeLease,
     StoreChanged,
     StoreRequest,
-    Watched,
     WatchKeys,
-    Write,
     WriteDone,
     WriteFailed,
+    WriteKeys,
 )
 
 
@@ -58,7 +58,7 @@ class StoreThread:
         stores: Sequence[Store],
         *,
         prefix: str,
-        owner: Owner | None,
+        owner: LeaseOwner | None,
         on_event: Callable[[Any], None],
         on_crash: Callable[[BaseException], None],
     ) -> None:
@@ -66,7 +66,7 @@ class StoreThread:
 
         Args:
             stores: At least one; `stop` closes them.
-            prefix: The beginning of all keys to list and watch.
+            prefix: The prefix of all keys to list and watch.
             owner: Written into the store beside each lease; None: nothing is.
             on_event: Called on the store's thread with the answers to requests; it must not block.
             on_crash: Called on the store's thread with an unexpected error.
@@ -97,7 +97,7 @@ class StoreThread:
             self._loop.stop()
 
 
-class Spawner(Protocol):
+class TaskSpawner(Protocol):
     """An event loop that runs coroutines as tasks, and reports their errors."""
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -108,15 +108,15 @@ class RequestPerformer:
     """The part of `StoreThread` that runs on the event loop."""
 
     def __init__(
-        self, stores: Sequence[Store], *, prefix: str, owner: Owner | None, on_event: Callable[[Any], None]
+        self, stores: Sequence[Store], *, prefix: str, owner: LeaseOwner | None, on_event: Callable[[Any], None]
     ) -> None:
         self._stores = list(stores)
         self._has_answered = False
         self._prefix = prefix
-        self._owner = None if owner is None else owner_record.encode(owner)
-        self._send = on_event
-        self._following: list[asyncio.Task[None]] = []
-        """The list, or the watch and its last check."""
+        self._owner = None if owner is None else owner_record.encode_owner(owner)
+        self._send_event = on_event
+        self._watch_tasks: list[asyncio.Task[None]] = []
+        """The running tasks: that of the list, or those of the watch and its last check."""
         self._log = logging.getLogger("store")
 
     @property
@@ -124,135 +124,137 @@ class RequestPerformer:
         """The store in use."""
         return self._stores[0]
 
-    def begin(self, loop: Spawner, request: StoreRequest) -> None:
+    def begin(self, loop: TaskSpawner, request: StoreRequest) -> None:
         """Begin to perform a request; a new list or watch ends the one before it."""
         match request:
-            case ListAll() | WatchKeys():
-                self._stop_following()
-                following = self._list(request) if isinstance(request, ListAll) else self._watch(request)
-                self._following = [loop.spawn(following)]
+            case ListAllKeys() | WatchKeys():
+                self._cancel_watch_tasks()
+                following = self._list_keys(request) if isinstance(request, ListAllKeys) else self._watch_keys(request)
+                self._watch_tasks = [loop.spawn(following)]
             case CheckKeys():
-                self._following[1:] = [loop.spawn(self._check(request))]
+                self._watch_tasks[1:] = [loop.spawn(self._check_keys(request))]
             case GrantLease():
-                loop.spawn(self._grant(request))
-            case KeepAlive():
+                loop.spawn(self._grant_lease(request))
+            case KeepLeaseAlive():
                 loop.spawn(self._keep_alive(request))
-            case Revoke():
-                loop.spawn(self._revoke(request))
-            case Write():
+            case RevokeLease():
+                loop.spawn(self._revoke_lease(request))
+            case WriteKeys():
                 loop.spawn(self._write(request))
             case ChangeStore():
-                loop.spawn(self._change(request))
+                loop.spawn(self._change_store(request))
             case _:
                 assert_never(request)
 
     async def close(self) -> None:
         """End the list or watch, and close all stores."""
-        self._stop_following()
+        self._cancel_watch_tasks()
         for store in self._stores:
             await store.close()
 
-    def _stop_following(self) -> None:
-        for task in self._following:
+    def _cancel_watch_tasks(self) -> None:
+        for task in self._watch_tasks:
             task.cancel()
 
-    async def _grant(self, request: GrantLease) -> None:
+    async def _grant_lease(self, request: GrantLease) -> None:
         store = self.store
         try:
             granted = await store.grant(request.ttl_s)
-            self._note_answer(store)
+            self._record_answer(store)
             if self._owner is not None:
                 await self._write_owner_record(store, granted.lease, self._owner)
         except StoreError as error:
             self._try_next_store(store)
-            self._send(LeaseFailed(reason=str(error), refused=isinstance(error, StoreDeniedError)))
+            self._send_event(LeaseFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
-            self._send(LeaseHeld(lease=granted.lease, ttl_s=granted.ttl_s))
+            self._send_event(LeaseHeld(lease=granted.lease, ttl_s=granted.ttl_s))
 
     async def _write_owner_record(self, store: Store, lease: int, owner: str) -> None:
         try:
-            await store.put(owner_record.key_of(lease), owner, lease=lease)
+            await store.put(owner_record.build_owner_key(lease), owner, lease=lease)
         except StoreDeniedError as error:
             # A user who may write only locations can still register them.
             self._log.warning("others cannot see which cluster registers the services of this host: %s", error)
 
-    async def _keep_alive(self, request: KeepAlive) -> None:
+    async def _keep_alive(self, request: KeepLeaseAlive) -> None:
         store = self.store
         try:
             ttl_s = await store.keep_alive(request.lease)
         except LeaseNotFoundError:
-            self._send(LeaseGone(lease=request.lease))
+            self._send_event(LeaseGone(lease=request.lease))
         except StoreError as error:
             self._try_next_store(store)
-            self._send(LeaseFailed(reason=str(error), refused=isinstance(error, StoreDeniedError)))
+            self._send_event(LeaseFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
-            self._note_answer(store)
-            self._send(LeaseHeld(lease=request.lease, ttl_s=ttl_s))
+            self._record_answer(store)
+            self._send_event(LeaseHeld(lease=request.lease, ttl_s=ttl_s))
 
-    async def _revoke(self, request: Revoke) -> None:
+    async def _revoke_lease(self, request: RevokeLease) -> None:
         # Otherwise the lease ends by itself, a little later.
         with suppress(StoreError):
             await self.store.revoke(request.lease)
 
-    async def _list(self, request: ListAll) -> None:
+    async def _list_keys(self, request: ListAllKeys) -> None:
         store = self.store
         try:
             listing = await store.range(self._prefix)
         except StoreError as error:
             self._try_next_store(store)
-            self._send(describe_failure(request.number, error))
+            self._send_event(describe_failure(request.number, error))
         else:
-            self._note_answer(store)
-            self._send(Listed(number=request.number, listing=listing))
+            self._record_answer(store)
+            self._send_event(KeysListed(number=request.number, listing=listing))
 
-    async def _watch(self, request: WatchKeys) -> None:
+    async def _watch_keys(self, request: WatchKeys) -> None:
         try:
             async with aclosing(self.store.watch(self._prefix, from_revision=request.from_revision)) as batches:
                 async for batch in batches:
-                    self._send(Watched(number=request.number, batch=batch))
+                    self._send_event(KeyChangesReceived(number=request.number, batch=batch))
         except StoreError as error:
-            self._send(describe_failure(request.number, error))
+            self._send_event(describe_failure(request.number, error))
         else:
-            self._send(FollowingFailed(number=request.number, reason="the watch has ended"))
+            self._send_event(FollowingFailed(number=request.number, reason="the watch has ended"))
 
-    async def _check(self, request: CheckKeys) -> None:
+    async def _check_keys(self, request: CheckKeys) -> None:
         try:
             # No key begins like this, so the answer has only the revision.
             is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.unless_revision
             listing = None if is_unchanged else await self.store.range(self._prefix)
         except StoreError as error:
-            self._send(describe_failure(request.number, error))
+            self._send_event(describe_failure(request.number, error))
         else:
-            self._send(Checked(number=request.number, listing=listing))
+            self._send_event(KeysChecked(number=request.number, listing=listing))
 
-    async def _write(self, request: Write) -> None:
+    async def _write(self, request: WriteKeys) -> None:
         put = tuple(key for key, _ in request.puts)
         removed = tuple(key for key, _ in request.removals)
         revision = 0
         try:
-            await self._remove(request)
+            await self._remove_keys(request)
             if request.puts:
                 puts = [Put(key=key, value=value, lease=request.lease) for key, value in request.puts]
                 revision = (await self.store.transact(puts)).revision
         except LeaseNotFoundError as error:
-            self._send(WriteFailed(keys=put + removed, reason=str(error), gone=request.lease))
+            self._send_event(WriteFailed(keys=put + removed, reason=str(error), expired_lease=request.lease))
         except StoreError as error:
             refused = isinstance(error, StoreDeniedError)
-            self._send(WriteFailed(keys=put + removed, reason=str(error), refused=refused))
+            self._send_event(WriteFailed(keys=put + removed, reason=str(error), is_refused=refused))
         else:
-            self._send(WriteDone(lease=request.lease, put=put, revision=revision, removed=removed))
+            self._send_event(WriteDone(lease=request.lease, put_keys=put, revision=revision, removed_keys=removed))
 
-    async def _change(self, request: ChangeStore) -> None:
+    async def _change_store(self, request: ChangeStore) -> None:
         try:
             outcome = await self.store.transact(request.operations, conditions=request.conditions)
         except StoreError as error:
             # This includes a put whose lease has ended: the next request to keep the lease alive reports that.
             refused = isinstance(error, StoreDeniedError)
-            self._send(ChangeFailed(number=request.number, reason=str(error), refused=refused))
+            self._send_event(ChangeFailed(number=request.number, reason=str(error), is_refused=refused))
         else:
-            self._send(StoreChanged(number=request.number, succeeded=outcome.succeeded, revision=outcome.revision))
+            self._send_event(
+                StoreChanged(number=request.number, has_succeeded=outcome.succeeded, revision=outcome.revision)
+            )
 
-    async def _remove(self, request: Write) -> None:
+    async def _remove_keys(self, request: WriteKeys) -> None:
         deletes = [Delete(key=key) for key, _ in request.removals]
         conditions = [HasLease(key=key, lease=lease) for key, lease in request.removals]
         if not deletes or (await self.store.transact(deletes, conditions=conditions)).succeeded:
@@ -261,7 +263,7 @@ class RequestPerformer:
         for delete, condition in zip(deletes, conditions, strict=True):
             await self.store.transact([delete], conditions=[condition])
 
-    def _note_answer(self, store: Store) -> None:
+    def _record_answer(self, store: Store) -> None:
         if not self._has_answered and store is self.store:
             self._has_answered = True
 
@@ -274,13 +276,15 @@ class RequestPerformer:
 def describe_failure(number: int, error: StoreError) -> FollowingFailed:
     """Return the event for the error of a list, a watch or a check."""
     compacted, refused = isinstance(error, CompactedError), isinstance(error, StoreDeniedError)
-    return FollowingFailed(number=number, reason=str(error), compacted=compacted, refused=refused)
+    return FollowingFailed(number=number, reason=str(error), is_compacted=compacted, is_refused=refused)
 
 
-async def receive_event(events: asyncio.Queue[follower.Event], state: follower.Follower) -> follower.Event:
+async def receive_event(
+    events: asyncio.Queue[follower.FollowerEvent], state: follower.KeyFollower
+) -> follower.FollowerEvent:
     """Return the next event for a follower that holds no lease, and counts by the loop's clock."""
     try:
-        async with asyncio.timeout_at(min(follower.deadlines(state), default=None)):
+        async with asyncio.timeout_at(min(follower.list_deadlines(state), default=None)):
             return await events.get()
     except TimeoutError:
         return ClockAdvanced()

@@ -15,29 +15,29 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from quaestor_actors.core.etcd.faults import Version, numbers
+from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-_IDENTITY: Final = 1
-_ENTRY: Final = 2
-_SNAPSHOT: Final = 5
-"""The types of records."""
-_MAX_BYTES: Final = 65_536
-_LENGTH: Final = (1 << 56) - 1
+_IDENTITY_RECORD: Final = 1
+_ENTRY_RECORD: Final = 2
+_SNAPSHOT_RECORD: Final = 5
+"""The type number of a snapshot record."""
+_HEAD_BYTES: Final = 65_536
+_LENGTH_MASK: Final = (1 << 56) - 1
 """The bits of a record's length; the bits above them count its padding."""
 _FOUNDING_TERM: Final = 1
 """The term of the entries with which each founder of a cluster begins its log, before there is a leader."""
 _VERSION_PATH: Final = b"/0/version"
-"""Until 3.5, the request that sets the cluster's version writes this key of the v2 store."""
+"""The key of the v2 store that the request that sets the cluster's version writes, until 3.5."""
 _VERSION_FIELD: Final = 1300
-"""From 3.6 on it is a request with this field, `cluster_version_set`."""
-_VERSION_MARKS: Final = re.compile(_VERSION_PATH + rb"|\xa2\x51")
-"""Either request has one of these byte strings, and few others have. Decoding all records would take seconds."""
-_VERSION_BYTES: Final = 128
+"""The number of the field `cluster_version_set`, which that request has from 3.6 on."""
+_VERSION_REQUEST_PATTERN: Final = re.compile(_VERSION_PATH + rb"|\xa2\x51")
+"""The bytes that either version request has, and few others. Decoding all records would take seconds."""
+_MAX_VERSION_RECORD_BYTES: Final = 128
 
-_MORE: Final = 128
+_VARINT_CONTINUATION_BIT: Final = 128
 
 
 class DataOwner(NamedTuple):
@@ -55,20 +55,23 @@ def has_log(directory: Path) -> bool:
         return os.path.exists(directory)  # noqa: PTH110 - `Path.exists` raises if a directory may not be entered
 
 
-def identity_in(folder: Path) -> DataOwner | None:
-    """Return the member that has written the log in a folder; None: there is no readable log."""
+def read_data_owner(directory: Path) -> DataOwner | None:
+    """Return the member that has written the log in a directory; None: there is no readable log."""
     try:
-        return next(filter(None, map(_identity_of, islice(_records(_head(max(folder.glob("*.wal")))), 2))), None)
+        return next(
+            filter(None, map(_parse_data_owner, islice(_iter_records(_read_head(max(directory.glob("*.wal")))), 2))),
+            None,
+        )
     except (OSError, ValueError, struct.error, IndexError):
         return None
 
 
-def has_had_leader(folder: Path) -> bool:
+def has_had_leader(directory: Path) -> bool:
     """Return whether the member may have confirmed anything to a leader. It has if its log cannot be read."""
     try:
-        oldest = min(folder.glob("*.wal"))
+        oldest = min(directory.glob("*.wal"))
         # The first file is called SEQUENCE-INDEX.wal, with zeros.
-        return bool(oldest.stem.strip("0-")) or any(map(_is_of_leader, _records(_head(oldest))))
+        return bool(oldest.stem.strip("0-")) or any(map(_is_written_under_leader, _iter_records(_read_head(oldest))))
     except (OSError, ValueError, struct.error, IndexError):
         return True
 
@@ -83,10 +86,11 @@ def is_log_blank(directory: Path) -> bool:
     if len(files) != 1 or files[0].stem.strip("0-"):
         return not files
     try:
-        records = list(_records(_head(files[0])))
-        return [_fields(each).get(1) for each in records[1:]] == [_IDENTITY, _SNAPSHOT] and not _is_of_leader(
-            records[2]
-        )
+        records = list(_iter_records(_read_head(files[0])))
+        return [_parse_protobuf_fields(each).get(1) for each in records[1:]] == [
+            _IDENTITY_RECORD,
+            _SNAPSHOT_RECORD,
+        ] and not _is_written_under_leader(records[2])
     except (ValueError, struct.error, IndexError):
         return False
 
@@ -104,31 +108,35 @@ def read_log_version(directory: Path) -> Version:
         max(directory.glob("*.wal")).open("rb") as stream,
         mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content,
     ):
-        for record in _records(content):
-            if len(record) < _VERSION_BYTES and _VERSION_MARKS.search(record):
-                version = numbers(_read_version(record).decode("ascii", "ignore"))[:2] or version
+        for record in _iter_records(content):
+            if len(record) < _MAX_VERSION_RECORD_BYTES and _VERSION_REQUEST_PATTERN.search(record):
+                version = parse_version(_read_version(record).decode("ascii", "ignore"))[:2] or version
     return version
 
 
 def _read_version(record: bytes) -> bytes:
     """Return the version that a record gives the cluster; empty: it is another record."""
-    fields = _fields(record)
-    request = _fields(_bytes_in(_fields(_bytes_in(fields, 3)), 4)) if fields.get(1) == _ENTRY else {}
+    fields = _parse_protobuf_fields(record)
+    request = (
+        _parse_protobuf_fields(_get_bytes_field(_parse_protobuf_fields(_get_bytes_field(fields, 3)), 4))
+        if fields.get(1) == _ENTRY_RECORD
+        else {}
+    )
     if request.get(3) == _VERSION_PATH and request.get(2) == b"PUT":
-        return _bytes_in(request, 4)
-    return _bytes_in(_fields(_bytes_in(request, _VERSION_FIELD)), 1)
+        return _get_bytes_field(request, 4)
+    return _get_bytes_field(_parse_protobuf_fields(_get_bytes_field(request, _VERSION_FIELD)), 1)
 
 
-def _bytes_in(fields: dict[int, int | bytes], number: int) -> bytes:
+def _get_bytes_field(fields: dict[int, int | bytes], number: int) -> bytes:
     return value if isinstance(value := fields.get(number), bytes) else b""
 
 
-def _head(file: Path) -> bytes:
+def _read_head(file: Path) -> bytes:
     with file.open("rb") as stream:
-        return stream.read(_MAX_BYTES)
+        return stream.read(_HEAD_BYTES)
 
 
-def _records(head: bytes | mmap.mmap) -> Iterator[bytes]:
+def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
     """Yield the records; the file is filled with zeros behind the last one.
 
     Raises:
@@ -136,38 +144,38 @@ def _records(head: bytes | mmap.mmap) -> Iterator[bytes]:
     """
     at = 0
     while field := struct.unpack_from("<Q", head, at)[0]:
-        length = field & _LENGTH
+        length = field & _LENGTH_MASK
         yield head[at + 8 : at + 8 + length]
         at += 8 + (length + 7) // 8 * 8
 
 
-def _is_of_leader(record: bytes) -> bool:
-    match _fields(record):
-        case {1: kind, 3: bytes() as entry} if kind == _ENTRY:
-            return int(_fields(entry).get(2, 0)) > _FOUNDING_TERM
-        case {1: kind, 3: bytes() as snapshot} if kind == _SNAPSHOT:
-            return int(_fields(snapshot).get(1, 0)) > 0
+def _is_written_under_leader(record: bytes) -> bool:
+    match _parse_protobuf_fields(record):
+        case {1: kind, 3: bytes() as entry} if kind == _ENTRY_RECORD:
+            return int(_parse_protobuf_fields(entry).get(2, 0)) > _FOUNDING_TERM
+        case {1: kind, 3: bytes() as snapshot} if kind == _SNAPSHOT_RECORD:
+            return int(_parse_protobuf_fields(snapshot).get(1, 0)) > 0
     return False
 
 
-def _identity_of(record: bytes) -> DataOwner | None:
-    fields = _fields(record)
+def _parse_data_owner(record: bytes) -> DataOwner | None:
+    fields = _parse_protobuf_fields(record)
     data = fields.get(3)
-    if fields.get(1) != _IDENTITY or not isinstance(data, bytes):
+    if fields.get(1) != _IDENTITY_RECORD or not isinstance(data, bytes):
         return None
-    match _fields(data):
+    match _parse_protobuf_fields(data):
         case {1: int() as member, 2: int() as cluster}:
             return DataOwner(member_id=f"{member:x}", cluster_id=f"{cluster:x}")
     return None
 
 
-def _fields(message: bytes) -> dict[int, int | bytes]:
+def _parse_protobuf_fields(message: bytes) -> dict[int, int | bytes]:
     """Return the fields of a protobuf message that are numbers or bytes, by field number."""
     fields: dict[int, int | bytes] = {}
     at = 0
     while at < len(message):
-        key, at = _number(message, at)
-        value, at = _number(message, at)
+        key, at = _parse_varint(message, at)
+        value, at = _parse_varint(message, at)
         if key & 7 == 0:
             fields[key >> 3] = value
         else:
@@ -176,10 +184,10 @@ def _fields(message: bytes) -> dict[int, int | bytes]:
     return fields
 
 
-def _number(message: bytes, at: int) -> tuple[int, int]:
+def _parse_varint(message: bytes, at: int) -> tuple[int, int]:
     """Return the number at a position, which has seven bits in each byte, and the position behind it."""
     number = shift = 0
-    while message[at] & _MORE:
-        number |= (message[at] & ~_MORE) << shift
+    while message[at] & _VARINT_CONTINUATION_BIT:
+        number |= (message[at] & ~_VARINT_CONTINUATION_BIT) << shift
         at, shift = at + 1, shift + 7
     return number | message[at] << shift, at + 1

@@ -37,77 +37,86 @@ from quaestor_actors.adapters.connections.process_relay import ProcessRelay
 from quaestor_actors.adapters.connections.server_connection import (
     ConnectLimit,
     Credentials,
-    Server,
-    brief,
+    ServerTarget,
+    call_with_retry,
     connect,
-    connection_failure,
-    connection_state,
-    server_answers,
-    with_retry,
+    explain_connection_failure,
+    is_server_responsive,
+    to_printable_line,
+    wait_for_connection_state,
 )
-from quaestor_actors.adapters.connections.tcp import cause_of, connection
+from quaestor_actors.adapters.connections.tcp import describe_connection_error, open_tcp_connection
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
 
-CONNECTING_SERVICES = 128
+MAX_CONNECTING_SERVICES = 128
 """The limit for services that are asked for the first time at the same time. With thousands at once, their answers
 would come after the timeout."""
 
 CONNECTING_TIMEOUT_S = 0.5
-"""A server that has not reported all its services by then does not block the connections to others any longer."""
+"""The seconds after which a server that has not reported all services no longer blocks other connections."""
 
-SHARING_SERVICES = 32
+MAX_SERVICES_PER_CONNECTION = 32
 """The limit of services for one connection. Each may take three streams, including its load, and some servers (Kestrel)
 allow 100 by default."""
 
-FIRST_RETRY_S = 0.02
-"""Pause before the first reconnect after a loss. It is short, to find a starting process as soon as it listens."""
+MIN_RECONNECT_DELAY_S = 0.02
+"""The delay of the first reconnect after a loss. It is short, to find a process as soon as it listens."""
 
-LAST_RETRY_S = 0.5
-"""The longest pause between reconnects. Until then, the pause is a 25th of the time since the loss."""
+MAX_RECONNECT_DELAY_S = 0.5
+"""The longest delay between reconnects. Up to that, the delay is a 25th of the time since the loss."""
 
-RETRIES_PER_S = 100
-"""The limit for reconnects to all lost servers together; one takes about 1 ms of processor time."""
+MAX_RECONNECTS_PER_S = 100
+"""The limit for reconnects to all lost servers together; one takes about 1 ms of CPU time."""
 
-MANY_LOST = 50
-"""From this number of lost servers on, the watch tries a plain TCP connection first, which takes a twentieth of the
-time."""
+TCP_PRECHECK_THRESHOLD = 50
+"""The number of lost servers from which the watch tries a plain TCP connection first.
 
-RETURN_S = 1.0
-"""A server that has ended its connection must accept a new one within this time. Otherwise it is lost."""
+That takes a twentieth of the time.
+"""
 
-FIRST_ANSWER_S = 0.5
-"""A server that was lost, accepts connections again, and stays silent for this long counts as busy. This is short,
-because the server has to be back within the response timeout."""
+RECONNECT_TIMEOUT_S = 1.0
+"""The seconds in which a server that has ended its connection must accept a new one, or it is lost."""
 
-SIGN_OF_LIFE_S = 2.0
+FIRST_ANSWER_TIMEOUT_S = 0.5
+"""The seconds of silence after which a lost server that accepts connections again counts as busy.
+
+This is short, because the server has to be back within the response timeout.
+"""
+
+MIN_LIVENESS_TIMEOUT_S = 2.0
 """The minimum timeout for a new connection. It is generous, because the agent kills a server that seems to hang, while
 the machine may only be overloaded."""
 
-HEARTBEAT_SPREAD = 0.25
-"""A regular `Check` may come earlier by up to this share of its period."""
+HEARTBEAT_JITTER = 0.25
+"""The share of its period by which a regular `Check` may come earlier."""
 
-FIRST_POLL_S = 0.05
-"""The first polling pause for a server without `Watch` that does not serve yet. The pause doubles each time."""
+FIRST_POLL_INTERVAL_S = 0.05
+"""The first poll interval for a server without `Watch` that does not serve yet. It doubles each time."""
 
-WATCH_PAUSES_S = (1.0, 60.0)
-"""A server that refuses `Watch` is polled instead. The link tries `Watch` again after the first pause, then after twice
-as long, and so on up to the last."""
+WATCH_RETRY_DELAYS_S = (1.0, 60.0)
+"""The first and the longest delay before `Watch` is tried again on a server that has refused it.
 
-GRPC_PAUSES_S = (1.0, 600.0)
-"""The pause before gRPC is tried again on a server that seems to speak another protocol, and logs each attempt. It
-doubles from the first to the last. After an answer in another protocol, it is the last at once."""
+The delay doubles each time. The server is polled meanwhile.
+"""
 
-_OTHER_PROTOCOL = re.compile(r"Failed parsing HTTP/2|Trying to connect an http1\.x server")
-_HUNG_UP = re.compile(r"Socket closed|Connection reset by peer|Broken pipe|End of TCP stream")
-"""Only gRPC's texts tell why a connection has failed."""
+GRPC_RETRY_DELAYS_S = (1.0, 600.0)
+"""The first and the longest delay before gRPC is tried again on a server that seems to speak another protocol.
 
-_NO_ANSWER = frozenset(
+Such a server logs each attempt. The delay doubles each time. After an answer in another protocol, it is the longest at
+once.
+"""
+
+_OTHER_PROTOCOL_PATTERN = re.compile(r"Failed parsing HTTP/2|Trying to connect an http1\.x server")
+_CLOSED_BY_PEER_PATTERN = re.compile(r"Socket closed|Connection reset by peer|Broken pipe|End of TCP stream")
+"""The errors of a connection that the server has closed. Only gRPC's texts tell why a connection failed."""
+
+_NO_ANSWER_CODES = frozenset(
     {grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE}
 )
 
-_HEALTH_IS_UNKNOWN = frozenset(
+_UNKNOWN_HEALTH_CODES = frozenset(
     {grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED}
 )
 
@@ -119,16 +128,16 @@ class HealthTarget:
     """A server and the services to watch there."""
 
     address: str
-    """`host:port`."""
+    """The server's address, as `host:port`."""
     service_names: tuple[str, ...] = ()
-    """All of them must serve; none: the whole server (`""`)."""
+    """The services that must all serve; empty: the whole server, whose name is the empty string."""
     credentials: Credentials | None = None
-    """Called for each new connection, because the files may change; None: plain text."""
+    """A function that returns credentials for each new connection, as files may change; None: plain text."""
     process: ProcessId | None = None
-    """The port is shared: only this process counts."""
+    """The only process that counts, if the port is shared."""
 
     @property
-    def server(self) -> Server:
+    def server(self) -> ServerTarget:
         """The server; targets with the same server can share a connection."""
         return self.address, self.credentials
 
@@ -154,9 +163,9 @@ class ServiceHealth:
     detail: str
     """The reason for `health`, for users."""
     is_unknown: bool = False
-    """The server answers, but does not report its health: it has no such service, or requires a login."""
+    """Whether the server answers, but reports no health: it has no such service, or requires a login."""
     has_failed: bool = False
-    """The answer makes no sense: it may come from a web server, which speaks HTTP/2, too."""
+    """Whether the answer makes no sense: it may come from a web server, which speaks HTTP/2, too."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,7 +179,7 @@ class HealthReport(Generic[Key]):
     """The reason for `health`, for users."""
     services: tuple[ServiceHealth, ...]
     is_unknown: bool = False
-    """Like `ServiceHealth.is_unknown`, for the service that decided `health`."""
+    """Whether the health of the service that decided `health` is unknown; see `ServiceHealth.is_unknown`."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -179,7 +188,7 @@ class _SharedConnection(Generic[Key]):
 
     link: HealthLink
     task: asyncio.Task[None]
-    keys: dict[str, dict[Key, None]] = field(default_factory=dict)
+    keys_by_service: dict[str, dict[Key, None]] = field(default_factory=dict)
     """The targets by the names of their services, in the order in which they were added."""
 
 
@@ -187,9 +196,9 @@ class _SharedConnection(Generic[Key]):
 class _WatchedTarget(Generic[Key]):
     """The connection of one target."""
 
-    shared: _SharedConnection[Key]
-    server: Server
-    names: tuple[str, ...]
+    shared_connection: _SharedConnection[Key]
+    server: ServerTarget
+    service_names: tuple[str, ...]
 
 
 class HealthWatch(Generic[Key]):
@@ -206,7 +215,7 @@ class HealthWatch(Generic[Key]):
         timing: HealthTiming,
         on_report: Callable[[HealthReport[Key]], None],
         on_check: Callable[[Key, float], None] | None = None,
-        may_lack_grpc: Callable[[Key], bool] = lambda _: False,
+        may_use_other_protocol: Callable[[Key], bool] = lambda _: False,
     ) -> None:
         """Start without targets.
 
@@ -215,158 +224,177 @@ class HealthWatch(Generic[Key]):
             timing: timeouts and periods.
             on_report: see the class.
             on_check: gets a target of the server, and the duration of each `Check`, including those without an answer.
-            may_lack_grpc: tells whether a target is known to run, but not in which protocol; see `GRPC_PAUSES_S`.
+            may_use_other_protocol: tells whether a target is known to run, but not in which protocol; see
+                `GRPC_RETRY_DELAYS_S`.
         """
         self._loop = loop
         self._timing = timing
         self._on_report = on_report
         self._on_check = on_check
-        self._may_lack_grpc = may_lack_grpc
-        self._connect_limit = ConnectLimit(CONNECTING_SERVICES)
-        self._watched: dict[Key, _WatchedTarget[Key]] = {}
-        self._joinable: dict[Server, _SharedConnection[Key]] = {}
+        self._may_use_other_protocol = may_use_other_protocol
+        self._connect_limit = ConnectLimit(MAX_CONNECTING_SERVICES)
+        self._watched_targets: dict[Key, _WatchedTarget[Key]] = {}
+        self._shareable_connections: dict[ServerTarget, _SharedConnection[Key]] = {}
         """The connections that new targets may share."""
-        self._lost: set[_SharedConnection[Key]] = set()
-        self._last: dict[Key, HealthReport[Key]] = {}
+        self._lost_connections: set[_SharedConnection[Key]] = set()
+        self._last_reports: dict[Key, HealthReport[Key]] = {}
 
     def add(self, key: Key, target: HealthTarget) -> None:
         """Watch a target under a key of the caller; it replaces the previous target of the key."""
         self.remove(key)
         names = target.service_names or ("",)
-        shared = self._connection_for(key, target, len(names))
-        self._watched[key] = _WatchedTarget(shared=shared, server=target.server, names=names)
+        shared = self._find_or_open_connection(key, target, len(names))
+        self._watched_targets[key] = _WatchedTarget(shared_connection=shared, server=target.server, service_names=names)
         for name in names:
-            shared.keys.setdefault(name, {})[key] = None
-            shared.link.follow(name)
+            shared.keys_by_service.setdefault(name, {})[key] = None
+            shared.link.follow_service(name)
         # Another target with the same services, in another scope, may have brought their health already.
-        if all(map(shared.link.verdict, names)):
-            self._loop.call_later(0, partial(self._judge, key))
+        if all(map(shared.link.get_service_health, names)):
+            self._loop.call_later(0, partial(self._report_if_changed, key))
 
     def remove(self, key: Key) -> None:
         """Stop watching a target; no effect if the key is unknown."""
-        watched = self._watched.pop(key, None)
+        watched = self._watched_targets.pop(key, None)
         if watched is None:
             return
-        self._last.pop(key, None)
-        shared = watched.shared
-        for name in watched.names:
-            keys = shared.keys[name]
+        self._last_reports.pop(key, None)
+        shared = watched.shared_connection
+        for name in watched.service_names:
+            keys = shared.keys_by_service[name]
             del keys[key]
             if not keys:
-                del shared.keys[name]
-                shared.link.forget(name)
+                del shared.keys_by_service[name]
+                shared.link.forget_service(name)
         # If the target is added again, it may be another process, which needs a new connection.
         self._stop_sharing(watched.server, shared)
-        if not shared.keys:
-            self._lost.discard(shared)
+        if not shared.keys_by_service:
+            self._lost_connections.discard(shared)
             shared.link.drop()
             shared.task.cancel()
 
-    def channel(self, key: Key) -> grpc.aio.Channel | None:
-        """Return the target's present connection for other calls, or None.
+    def get_channel(self, key: Key) -> grpc.aio.Channel | None:
+        """Return the target's current connection for other calls, or None.
 
         It is closed after the loss of the target was reported, or some time after the target was removed.
         """
-        watched = self._watched.get(key)
-        return None if watched is None else watched.shared.link.channel
+        watched = self._watched_targets.get(key)
+        return None if watched is None else watched.shared_connection.link.channel
 
-    def is_narrow(self, key: Key) -> bool:
+    def is_stream_limited(self, key: Key) -> bool:
         """Return whether the target's server allows too few streams to keep any of them open."""
-        watched = self._watched.get(key)
-        return watched is not None and watched.shared.link.is_narrow
+        watched = self._watched_targets.get(key)
+        return watched is not None and watched.shared_connection.link.is_stream_limited
 
-    async def server_answers(self, key: Key, timeout_s: float) -> bool:
+    async def is_server_responsive(self, key: Key, timeout_s: float) -> bool:
         """Return whether the target's server is alive, however busy it is; see `server_connection`."""
-        watched = self._watched.get(key)
-        return watched is not None and await server_answers(watched.shared.link.server, timeout_s=timeout_s)
+        watched = self._watched_targets.get(key)
+        return watched is not None and await is_server_responsive(
+            watched.shared_connection.link.server, timeout_s=timeout_s
+        )
 
     async def close(self) -> None:
         """Stop watching everything and close all connections."""
-        tasks = {watched.shared.task for watched in self._watched.values()}
-        for key in list(self._watched):
+        tasks = {watched.shared_connection.task for watched in self._watched_targets.values()}
+        for key in list(self._watched_targets):
             self.remove(key)
         if tasks:
             await asyncio.wait(tasks)
 
-    def _connection_for(self, key: Key, target: HealthTarget, size: int) -> _SharedConnection[Key]:
+    def _find_or_open_connection(self, key: Key, target: HealthTarget, size: int) -> _SharedConnection[Key]:
         server = target.server
-        shared = None if target.process is not None else self._joinable.get(server)
-        if shared is not None and shared.link.is_well and len(shared.keys) + size <= SHARING_SERVICES:
+        shared = None if target.process is not None else self._shareable_connections.get(server)
+        if (
+            shared is not None
+            and shared.link.is_healthy
+            and len(shared.keys_by_service) + size <= MAX_SERVICES_PER_CONNECTION
+        ):
             return shared
         link = HealthLink(
             server=server,
             process=target.process,
             timing=self._timing,
             connect_limit=self._connect_limit,
-            pause=partial(self._pause, may_lack_grpc=self._may_lack_grpc(key), has_tls=target.credentials is not None),
-            obstacle=partial(self._obstacle, server[0]),
-            on_check=lambda duration_s: self._checked(newest, duration_s),
-            changed=lambda names: self._changed(newest, names),
+            compute_reconnect_delay=partial(
+                self._compute_reconnect_delay,
+                may_use_other_protocol=self._may_use_other_protocol(key),
+                has_tls=target.credentials is not None,
+            ),
+            explain_unreachable=partial(self._explain_unreachable, server[0]),
+            on_check=lambda duration_s: self._report_check_duration(newest, duration_s),
+            on_change=lambda names: self._on_link_changed(newest, names),
         )
         newest = _SharedConnection[Key](link=link, task=self._loop.spawn(link.run()))
         if target.process is None:
-            self._joinable[server] = newest
+            self._shareable_connections[server] = newest
         return newest
 
-    def _stop_sharing(self, server: Server, shared: _SharedConnection[Key]) -> None:
-        if self._joinable.get(server) is shared:
-            del self._joinable[server]
+    def _stop_sharing(self, server: ServerTarget, shared: _SharedConnection[Key]) -> None:
+        if self._shareable_connections.get(server) is shared:
+            del self._shareable_connections[server]
 
-    def _pause(self, away_s: float, failure: str | None, *, may_lack_grpc: bool, has_tls: bool) -> float:
-        if may_lack_grpc and failure is not None:
-            first_s, last_s = GRPC_PAUSES_S
+    def _compute_reconnect_delay(
+        self, away_s: float, failure: str | None, *, may_use_other_protocol: bool, has_tls: bool
+    ) -> float:
+        if may_use_other_protocol and failure is not None:
+            first_s, last_s = GRPC_RETRY_DELAYS_S
             if is_other_protocol(failure):
                 return last_s
             # With TLS, the server may have refused a certificate whose file is renewed soon.
-            if not has_tls and _HUNG_UP.search(failure):
+            if not has_tls and _CLOSED_BY_PEER_PATTERN.search(failure):
                 return min(away_s + first_s, last_s)
-        return max(FIRST_RETRY_S, min(away_s / 25, LAST_RETRY_S), len(self._lost) / RETRIES_PER_S)
+        return max(
+            MIN_RECONNECT_DELAY_S,
+            min(away_s / 25, MAX_RECONNECT_DELAY_S),
+            len(self._lost_connections) / MAX_RECONNECTS_PER_S,
+        )
 
-    async def _obstacle(self, address: str) -> str | None:
+    async def _explain_unreachable(self, address: str) -> str | None:
         """Return why a connection to a server would fail; None: it may succeed."""
-        if len(self._lost) < MANY_LOST:
+        if len(self._lost_connections) < TCP_PRECHECK_THRESHOLD:
             return None
         host, _, port = address.rpartition(":")
         try:
-            async with AwakeTimeout(RETURN_S), connection(host.strip("[]"), int(port)):
+            async with AwakeTimeout(RECONNECT_TIMEOUT_S), open_tcp_connection(host.strip("[]"), int(port)):
                 return None
         except TimeoutError:
-            return f"no answer within {RETURN_S:g} s"
+            return f"no answer within {RECONNECT_TIMEOUT_S:g} s"
         except OSError as error:
-            return cause_of(error)
+            return describe_connection_error(error)
 
-    def _checked(self, shared: _SharedConnection[Key], duration_s: float) -> None:
-        key = next((key for keys in shared.keys.values() for key in keys), None)
+    def _report_check_duration(self, shared: _SharedConnection[Key], duration_s: float) -> None:
+        key = next((key for keys in shared.keys_by_service.values() for key in keys), None)
         if self._on_check is not None and key is not None:
             self._on_check(key, duration_s)
 
-    def _changed(self, shared: _SharedConnection[Key], names: Collection[str]) -> None:
-        if not shared.keys:
+    def _on_link_changed(self, shared: _SharedConnection[Key], names: Collection[str]) -> None:
+        if not shared.keys_by_service:
             return
-        (self._lost.add if shared.link.is_lost else self._lost.discard)(shared)
+        (self._lost_connections.add if shared.link.is_lost else self._lost_connections.discard)(shared)
         # Each target once. `on_report` may remove targets meanwhile.
-        for key in dict.fromkeys(key for name in names for key in shared.keys.get(name, ())):
-            self._judge(key)
+        for key in dict.fromkeys(key for name in names for key in shared.keys_by_service.get(name, ())):
+            self._report_if_changed(key)
 
-    def _judge(self, key: Key) -> None:
-        watched = self._watched.get(key)
+    def _report_if_changed(self, key: Key) -> None:
+        watched = self._watched_targets.get(key)
         if watched is None:
             return
         verdicts = tuple(
-            verdict for name in watched.names if (verdict := watched.shared.link.verdict(name)) is not None
+            verdict
+            for name in watched.service_names
+            if (verdict := watched.shared_connection.link.get_service_health(name)) is not None
         )
-        if len(verdicts) < len(watched.names):
+        if len(verdicts) < len(watched.service_names):
             return
         worst = next((verdict for verdict in verdicts if verdict.health is not Health.SERVING), verdicts[0])
         report = HealthReport(
             key=key, health=worst.health, detail=worst.detail, services=verdicts, is_unknown=worst.is_unknown
         )
-        if report != self._last.get(key):
-            self._last[key] = report
+        if report != self._last_reports.get(key):
+            self._last_reports[key] = report
             self._on_report(report)
 
 
-class _Disconnected(Exception):  # noqa: N818 - it ends a session, which is no error
+class _HealthSessionEnded(Exception):  # noqa: N818 - it ends a session, which is no error
     """The connection is lost; the link has recorded the reason."""
 
 
@@ -376,70 +404,70 @@ class HealthLink:
     def __init__(
         self,
         *,
-        server: Server,
+        server: ServerTarget,
         process: ProcessId | None = None,
         timing: HealthTiming,
         connect_limit: ConnectLimit,
-        pause: Callable[[float, str | None], float],
-        obstacle: Callable[[], Awaitable[str | None]],
-        changed: Callable[[Collection[str]], None],
+        compute_reconnect_delay: Callable[[float, str | None], float],
+        explain_unreachable: Callable[[], Awaitable[str | None]],
+        on_change: Callable[[Collection[str]], None],
         on_check: Callable[[float], None],
     ) -> None:
-        """Take the settings; `run` connects.
+        """Store the settings; `run` connects.
 
         Args:
             server: The server.
             process: The process that counts if others share the server's port.
             timing: Timeouts and periods.
             connect_limit: Limits how many services are asked for the first time at once, over all links.
-            pause: Returns the pause before the next reconnect, given the time since the loss, and its cause if the
-                server has never answered.
-            obstacle: Returns why a connection would fail; None: it may succeed.
-            changed: Called with the names of the services whose health may have changed.
+            compute_reconnect_delay: Returns the delay before the next reconnect, given the time since the loss, and its
+                cause if the server has never answered.
+            explain_unreachable: Returns why a connection would fail; None: it may succeed.
+            on_change: Called with the names of the services whose health may have changed.
             on_check: Called with the duration of each `Check`.
         """
         self.channel: grpc.aio.Channel | None = None
-        """The present connection; other calls to the same server may use it, too."""
+        """The current connection; other calls to the same server may use it, too."""
         self.server = server
-        """Where the link connects to."""
+        """The server to which the link connects."""
         self._address = server[0]
         self._process = process
         self._timing = timing
         self._connect_limit = connect_limit
         self._held_limit: int = 0
         """The share of the limit that this link holds now."""
-        self._pause = pause
-        self._obstacle = obstacle
-        self._changed = changed
+        self._compute_reconnect_delay = compute_reconnect_delay
+        self._explain_unreachable = explain_unreachable
+        self._on_change = on_change
         self._on_check = on_check
-        self._names: dict[str, asyncio.Task[None] | None] = {}
+        self._tasks_by_service: dict[str, asyncio.Task[None] | None] = {}
         """The services, with the task that follows each during a session."""
-        self._polling: dict[str, asyncio.Task[None]] = {}
+        self._polling_tasks: dict[str, asyncio.Task[None]] = {}
         """The tasks that poll while a watch is silent."""
-        self._answers: dict[str, ServiceHealth] = {}
+        self._health_by_service: dict[str, ServiceHealth] = {}
         self._session_tasks: asyncio.TaskGroup | None = None
         self._stub: Any = None
-        self._lost: str | None = None
+        self._loss_reason: str | None = None
         self._lost_at: float | None = None
         self._silence: tuple[Health, str] | None = None
         """The health of a server that has not answered in time; None: it has."""
         self._answered_at = -math.inf
-        self._answered_only_elsewhere = False
+        self._has_answered_only_elsewhere = False
         """Whether checks were answered only over another connection than the link's own."""
-        self.is_narrow = False
+        self.is_stream_limited = False
         """Whether the server allows too few streams to keep any of them open."""
         self._is_dropped = False
 
-    def follow(self, name: str) -> None:
+    def follow_service(self, name: str) -> None:
         """Follow the health of another service; "" is the whole server."""
-        if name not in self._names:
-            self._names[name] = None
+        if name not in self._tasks_by_service:
+            self._tasks_by_service[name] = None
             self._start_following(name)
 
-    def forget(self, name: str) -> None:
+    def forget_service(self, name: str) -> None:
         """Stop following a service."""
-        task = self._names.pop(name)
-        self._answers.pop(name, None)
+        task = self._tasks_by_service.pop(name)
+        self._health_by_service.pop(name, None)
         if task is not None:
             task.cancel()
 
@@ -452,23 +480,23 @@ class HealthLink:
     @property
     def is_lost(self) -> bool:
         """Whether there is no working connection. A new one counts from its first answer on."""
-        return self._lost is not None
+        return self._loss_reason is not None
 
     @property
-    def is_well(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether no problem of the server is known."""
-        return self._lost is None and self._silence is None
+        return self._loss_reason is None and self._silence is None
 
-    def verdict(self, name: str) -> ServiceHealth | None:
+    def get_service_health(self, name: str) -> ServiceHealth | None:
         """Return the health of a service that the link follows; None until it is known."""
-        if self._lost is not None:
+        if self._loss_reason is not None:
             # A server that listens again and answers nothing says more than the end of the last connection.
-            detail = self._lost if self._silence is None else self._silence[1]
+            detail = self._loss_reason if self._silence is None else self._silence[1]
             return ServiceHealth(service_name=name, health=Health.UNREACHABLE, detail=detail)
         if self._silence is not None:
             health, detail = self._silence
             return ServiceHealth(service_name=name, health=health, detail=detail)
-        return self._answers.get(name)
+        return self._health_by_service.get(name)
 
     async def run(self) -> None:
         """Connect, follow the services until the connection is lost, and repeat, until dropped and cancelled."""
@@ -478,13 +506,13 @@ class HealthLink:
         host, _, port = self._address.rpartition(":")
         async with ProcessRelay(self._process, host.strip("[]"), int(port)) as relay:
             self.server = f"{host}:{relay.port}", self.server[1]
-            self._obstacle = relay.obstacle
+            self._explain_unreachable = relay.explain_unreachable
             await self._stay_connected()
 
     async def _stay_connected(self) -> None:
         loop = asyncio.get_running_loop()
-        size = len(self._names)
-        await self._connect_limit.enter(size)
+        size = len(self._tasks_by_service)
+        await self._connect_limit.acquire(size)
         self._held_limit = size
         limit_timer = loop.call_later(CONNECTING_TIMEOUT_S, self._release_limit)
         try:
@@ -492,15 +520,15 @@ class HealthLink:
             # cancellation.
             while not self._is_dropped:
                 # A connection takes a millisecond of the loop. With thousands at once, nothing else would run.
-                await self._connect_limit.turn()
-                if (obstacle := await self._obstacle()) is None:
-                    await self._session()
-                elif self._lost is None or self._process is not None:
+                await self._connect_limit.wait_for_tick()
+                if (obstacle := await self._explain_unreachable()) is None:
+                    await self._run_session()
+                elif self._loss_reason is None or self._process is not None:
                     self._report_loss(obstacle)
                 if self._lost_at is None:
                     self._lost_at = loop.time()
-                failure = self._lost if self._answered_at == -math.inf else None
-                await asyncio.sleep(self._pause(loop.time() - self._lost_at, failure))
+                failure = self._loss_reason if self._answered_at == -math.inf else None
+                await asyncio.sleep(self._compute_reconnect_delay(loop.time() - self._lost_at, failure))
         finally:
             limit_timer.cancel()
             self._release_limit()
@@ -509,10 +537,10 @@ class HealthLink:
         """Release the link's share of the limit, so that others can connect."""
         size, self._held_limit = self._held_limit, 0
         if size:
-            self._connect_limit.leave(size)
+            self._connect_limit.release(size)
 
-    async def _session(self) -> None:
-        self._answers.clear()
+    async def _run_session(self) -> None:
+        self._health_by_service.clear()
         self._silence = None
         try:
             channel = connect(self.server)
@@ -524,42 +552,43 @@ class HealthLink:
         try:
             async with asyncio.TaskGroup() as tasks:
                 self._session_tasks = tasks
-                for name in self._names:
+                for name in self._tasks_by_service:
                     self._start_following(name)
                 tasks.create_task(self._check_regularly(self._stub))
                 tasks.create_task(self._keep_connected(channel))
-        except* _Disconnected as ends:
-            # `_connection_lost` has reported them. Python 3.11 keeps them alive in a reference cycle of the task group,
-            # and their tracebacks the calls, whose connections would stay open until the next garbage collection.
+        except* _HealthSessionEnded as ends:
+            # `_report_lost_connection` has reported them. Python 3.11 keeps them alive in a reference cycle of the task
+            # group, and their tracebacks the calls, whose connections would stay open until the next garbage
+            # collection.
             for end in ends.exceptions:
                 end.__traceback__ = end.__cause__ = end.__context__ = None
         finally:
             self._session_tasks = self._stub = None
-            self._names = dict.fromkeys(self._names)
+            self._tasks_by_service = dict.fromkeys(self._tasks_by_service)
             self.channel = None
             await channel.close()
 
     def _start_following(self, name: str) -> None:
         if self._session_tasks is not None:
-            self._names[name] = self._session_tasks.create_task(self._follow(self._stub, name))
+            self._tasks_by_service[name] = self._session_tasks.create_task(self._watch_or_poll(self._stub, name))
 
-    async def _follow(self, stub: Any, name: str) -> None:
-        loop, (pause_s, longest_s) = asyncio.get_running_loop(), WATCH_PAUSES_S
-        while not self.is_narrow:
+    async def _watch_or_poll(self, stub: Any, name: str) -> None:
+        loop, (delay_s, longest_s) = asyncio.get_running_loop(), WATCH_RETRY_DELAYS_S
+        while not self.is_stream_limited:
             began = loop.time()
-            has_answered, status = await self._watch(stub, name)
+            has_answered, status = await self._read_watch_stream(stub, name)
             if has_answered:
-                pause_s = WATCH_PAUSES_S[0]
+                delay_s = WATCH_RETRY_DELAYS_S[0]
                 # Some servers end the stream after one message. That is like a check, so do not ask more often.
                 await asyncio.sleep(began + self._timing.check_interval_s - loop.time())
             elif status is grpc.StatusCode.UNIMPLEMENTED:
                 await self._poll(stub, name)
             else:
-                await self._poll(stub, name, for_s=pause_s)
-                pause_s = min(2 * pause_s, longest_s)
+                await self._poll(stub, name, for_s=delay_s)
+                delay_s = min(2 * delay_s, longest_s)
         await self._poll(stub, name)
 
-    async def _watch(self, stub: Any, name: str) -> tuple[bool, grpc.StatusCode]:
+    async def _read_watch_stream(self, stub: Any, name: str) -> tuple[bool, grpc.StatusCode]:
         """Read the watch until it ends; return whether it sent any message, and its status."""
         call = stub.Watch(health_pb2.HealthCheckRequest(service=name))
         loop, timeout_s = asyncio.get_running_loop(), self._timing.response_timeout_s
@@ -570,7 +599,7 @@ class HealthLink:
                 has_answered = True
                 timer.cancel()
                 self._stop_polling(name)
-                self._record_health(_health_of_status(name, response.status))
+                self._record_health(_convert_status_to_health(name, response.status))
         except grpc.aio.AioRpcError as error:
             if not has_answered:
                 self._check_connection(error)
@@ -583,14 +612,14 @@ class HealthLink:
     def _poll_meanwhile(self, stub: Any, name: str) -> None:
         """Poll until the watch sends a message: a server with one thread for each watch may have none left."""
         if self._session_tasks is not None:
-            self._polling[name] = self._session_tasks.create_task(self._poll(stub, name))
+            self._polling_tasks[name] = self._session_tasks.create_task(self._poll(stub, name))
 
     def _stop_polling(self, name: str) -> None:
-        if (asking := self._polling.pop(name, None)) is not None:
-            asking.cancel()
+        if (polling_task := self._polling_tasks.pop(name, None)) is not None:
+            polling_task.cancel()
 
     async def _poll(self, stub: Any, name: str, *, for_s: float = math.inf) -> None:
-        loop, interval = asyncio.get_running_loop(), FIRST_POLL_S
+        loop, interval = asyncio.get_running_loop(), FIRST_POLL_INTERVAL_S
         until = loop.time() + for_s
         while loop.time() < until:
             verdict = await self._check(stub, name)
@@ -601,19 +630,19 @@ class HealthLink:
     async def _check_regularly(self, stub: Any) -> None:
         while True:
             # There are no names while the link is being dropped.
-            await self._check(stub, next(iter(self._names), ""))
+            await self._check(stub, next(iter(self._tasks_by_service), ""))
             self._record_answer()
             # Random, so that a thousand servers that were found at the same time are not always asked at the same time.
-            spread = random.uniform(1 - HEARTBEAT_SPREAD, 1)  # noqa: S311 - no secret
+            spread = random.uniform(1 - HEARTBEAT_JITTER, 1)  # noqa: S311 - no secret
             await asyncio.sleep(self._timing.heartbeat_interval_s * spread)
 
     async def _check(self, stub: Any, name: str) -> ServiceHealth:
         """Return the health of a service, however long the answer takes."""
         try:
-            return await with_retry(partial(self._send_check, stub, name))
+            return await call_with_retry(partial(self._send_check, stub, name))
         except grpc.aio.AioRpcError as error:
             self._check_connection(error)
-            return _health_of_error(name, error)
+            return _convert_error_to_health(name, error)
 
     async def _send_check(self, stub: Any, name: str) -> ServiceHealth:
         began = time.monotonic()
@@ -626,12 +655,12 @@ class HealthLink:
         finally:
             timer.cancel()
             self._on_check(time.monotonic() - began)
-        return _health_of_status(name, response.status)
+        return _convert_status_to_health(name, response.status)
 
     def _check_connection(self, error: grpc.aio.AioRpcError) -> None:
         """End the session if a call has failed because the server cannot be connected to."""
-        if self.channel is not None and (cause := connection_failure(self.channel, error)) is not None:
-            raise self._connection_lost(cause) from error
+        if self.channel is not None and (cause := explain_connection_failure(self.channel, error)) is not None:
+            raise self._report_lost_connection(cause) from error
 
     def _start_investigation(self, call: Any) -> None:
         if self._session_tasks is not None:
@@ -640,10 +669,10 @@ class HealthLink:
     async def _investigate_silence(self, call: Any) -> None:
         """Report the server as busy or hung while this call has no answer and the server sends nothing else."""
         loop, timeout_s = asyncio.get_running_loop(), self._timing.response_timeout_s
-        pause_s = timeout_s / 2
+        delay_s = timeout_s / 2
         while not call.done():
-            sign = server_answers(self.server, timeout_s=max(pause_s, SIGN_OF_LIFE_S))
-            is_alive, _ = await asyncio.gather(sign, sleep_awake(pause_s))
+            sign = is_server_responsive(self.server, timeout_s=max(delay_s, MIN_LIVENESS_TIMEOUT_S))
+            is_alive, _ = await asyncio.gather(sign, sleep_awake(delay_s))
             if call.done():
                 return
             if loop.time() - self._answered_at < timeout_s:
@@ -651,18 +680,23 @@ class HealthLink:
             within = f"within {timeout_s:g} s"
             if is_alive:
                 self._report_silence(Health.BUSY, f"accepts connections, but answered no health check {within}")
-                if await self._answers_elsewhere(pause_s):
+                if await self._answers_on_new_connection(delay_s):
                     # If the server has just become free, it answers this call next.
-                    await sleep_awake(pause_s)
+                    await sleep_awake(delay_s)
                     if not call.done():
                         # The second time is no accident: the link's own open streams block the call.
-                        self._answered_only_elsewhere, self.is_narrow = True, self._answered_only_elsewhere
-                        raise self._connection_lost(f"answered health checks {within} only over a new connection")
+                        self._has_answered_only_elsewhere, self.is_stream_limited = (
+                            True,
+                            self._has_answered_only_elsewhere,
+                        )
+                        raise self._report_lost_connection(
+                            f"answered health checks {within} only over a new connection"
+                        )
             else:
                 self._report_silence(Health.TIMEOUT, f"no answer {within}")
-            await sleep_awake(max(pause_s, self._timing.heartbeat_interval_s))
+            await sleep_awake(max(delay_s, self._timing.heartbeat_interval_s))
 
-    async def _answers_elsewhere(self, timeout_s: float) -> bool:
+    async def _answers_on_new_connection(self, timeout_s: float) -> bool:
         """Return whether the server answers a check over another connection, whatever the answer."""
         try:
             channel = connect(self.server)
@@ -672,7 +706,7 @@ class HealthLink:
             try:
                 await health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(), timeout=timeout_s)
             except grpc.aio.AioRpcError as error:
-                return error.code() not in _NO_ANSWER
+                return error.code() not in _NO_ANSWER_CODES
         return True
 
     async def _keep_connected(self, channel: grpc.aio.Channel) -> None:
@@ -680,68 +714,68 @@ class HealthLink:
 
         This is for servers without `Watch`, which have no stream that breaks.
         """
-        while await connection_state(channel) is not grpc.ChannelConnectivity.READY:
+        while await wait_for_connection_state(channel) is not grpc.ChannelConnectivity.READY:
             # The calls that wait for a connection fail now and end the session.
             await channel.wait_for_state_change(grpc.ChannelConnectivity.TRANSIENT_FAILURE)
-        if self._lost is not None and self._session_tasks is not None:
+        if self._loss_reason is not None and self._session_tasks is not None:
             self._session_tasks.create_task(self._await_first_answer())
         while True:
             await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
             try:
-                async with AwakeTimeout(RETURN_S):
-                    state = await connection_state(channel)
+                async with AwakeTimeout(RECONNECT_TIMEOUT_S):
+                    state = await wait_for_connection_state(channel)
             except TimeoutError:
-                raise self._connection_lost("closed by the server, which accepts no new one") from None
+                raise self._report_lost_connection("closed by the server, which accepts no new one") from None
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
                 # This fails at once, with the reason.
-                await self._check(self._stub, next(iter(self._names), ""))
+                await self._check(self._stub, next(iter(self._tasks_by_service), ""))
 
     async def _await_first_answer(self) -> None:
-        await sleep_awake(min(FIRST_ANSWER_S, self._timing.response_timeout_s / 2))
-        if self._lost is not None:
-            self._lost = None
+        await sleep_awake(min(FIRST_ANSWER_TIMEOUT_S, self._timing.response_timeout_s / 2))
+        if self._loss_reason is not None:
+            self._loss_reason = None
             self._report_silence(Health.BUSY, "accepts connections again, but has answered no health check yet")
 
     def _record_health(self, verdict: ServiceHealth) -> None:
-        self._answers[verdict.service_name] = verdict
+        self._health_by_service[verdict.service_name] = verdict
         self._record_answer(verdict.service_name)
-        if self._held_limit and len(self._answers) == len(self._names):
+        if self._held_limit and len(self._health_by_service) == len(self._tasks_by_service):
             self._release_limit()
 
     def _record_answer(self, *names: str) -> None:
         """Record that the server has answered, for these services."""
-        was_well = self.is_well
+        was_well = self.is_healthy
         self._answered_at = asyncio.get_running_loop().time()
         self._silence = None
-        self._lost = None
+        self._loss_reason = None
         self._lost_at = None
         if names or not was_well:
-            self._changed(names if was_well else tuple(self._names))
+            self._on_change(names if was_well else tuple(self._tasks_by_service))
 
     def _report_silence(self, health: Health, detail: str) -> None:
         self._release_limit()
         self._silence = health, detail
-        self._changed(tuple(self._names))
+        self._on_change(tuple(self._tasks_by_service))
 
-    def _connection_lost(self, cause: str) -> _Disconnected:
+    def _report_lost_connection(self, cause: str) -> _HealthSessionEnded:
         self._report_loss(cause)
-        return _Disconnected(cause)
+        return _HealthSessionEnded(cause)
 
     def _report_loss(self, cause: str) -> None:
         self._release_limit()
         # The ending session takes no more tasks. Services that are added now are followed from the next session on.
         self._session_tasks = None
         self._silence = None
-        self._lost = f"{brief(cause).rstrip('.')} (connection to {self._address})"
-        self._changed(tuple(self._names))
+        self._loss_reason = f"{to_printable_line(cause).rstrip('.')} (connection to {self._address})"
+        self._on_change(tuple(self._tasks_by_service))
 
 
 def is_other_protocol(detail: str) -> bool:
     """Return whether a connection has failed, by this text, because the server's answer is no HTTP/2."""
-    return _OTHER_PROTOCOL.search(detail) is not None
+    return _OTHER_PROTOCOL_PATTERN.search(detail) is not None
 
 
-def _health_of_status(service_name: str, status: int) -> ServiceHealth:
+def _convert_status_to_health(service_name: str, status: int) -> ServiceHealth:
     subject = f'service "{service_name}"' if service_name else "the server"
     match status:
         case health_pb2.HealthCheckResponse.SERVING:
@@ -755,28 +789,31 @@ def _health_of_status(service_name: str, status: int) -> ServiceHealth:
     return ServiceHealth(service_name=service_name, health=health, detail=detail)
 
 
-def _health_of_error(service_name: str, error: grpc.aio.AioRpcError) -> ServiceHealth:
+def _convert_error_to_health(service_name: str, error: grpc.aio.AioRpcError) -> ServiceHealth:
     """Return the health of a service whose check has failed."""
-    is_unknown = error.code() in _HEALTH_IS_UNKNOWN
+    is_unknown = error.code() in _UNKNOWN_HEALTH_CODES
     match error.code():
         case grpc.StatusCode.NOT_FOUND:
-            return _health_of_status(service_name, health_pb2.HealthCheckResponse.SERVICE_UNKNOWN)
+            return _convert_status_to_health(service_name, health_pb2.HealthCheckResponse.SERVICE_UNKNOWN)
         case grpc.StatusCode.RESOURCE_EXHAUSTED:
             # The status of a server that already has as many requests as it allows.
-            health, detail = Health.SERVING, f"serving, but at its request limit: {brief(error.details())}"
+            health, detail = Health.SERVING, f"serving, but at its request limit: {to_printable_line(error.details())}"
         case grpc.StatusCode.DEADLINE_EXCEEDED:
             # The check has no deadline of its own, so a proxy before the service has timed out.
-            health, detail = Health.BUSY, f"a proxy before the service has timed out: {brief(error.details())}"
+            health, detail = (
+                Health.BUSY,
+                f"a proxy before the service has timed out: {to_printable_line(error.details())}",
+            )
         case grpc.StatusCode.UNAVAILABLE:
             # There is a connection, but the service behind the server or proxy is not available.
-            health, detail = Health.UNREACHABLE, f"the server answers UNAVAILABLE: {brief(error.details())}"
+            health, detail = Health.UNREACHABLE, f"the server answers UNAVAILABLE: {to_printable_line(error.details())}"
         case grpc.StatusCode.UNIMPLEMENTED:
             health, detail = Health.NOT_SERVING, "the server does not implement grpc.health.v1.Health"
         case grpc.StatusCode.UNAUTHENTICATED | grpc.StatusCode.PERMISSION_DENIED as code:
             health = Health.NOT_SERVING
             detail = f"the server requires authentication for grpc.health.v1.Health: {code.name}: "
-            detail += brief(error.details())
+            detail += to_printable_line(error.details())
         case code:
-            detail = f"the health check failed: {code.name}: {brief(error.details())}"
+            detail = f"the health check failed: {code.name}: {to_printable_line(error.details())}"
             return ServiceHealth(service_name=service_name, health=Health.NOT_SERVING, detail=detail, has_failed=True)
     return ServiceHealth(service_name=service_name, health=health, detail=detail, is_unknown=is_unknown)

@@ -16,25 +16,25 @@ import grpc
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import (
     Credentials,
-    Server,
-    brief,
+    ServerTarget,
+    call_with_retry,
     connect,
-    server_answers,
-    with_retry,
+    is_server_responsive,
+    to_printable_line,
 )
 from quaestor_actors.errors import OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 
-ANSWER_S = 1.0
+REPORT_LOAD_TIMEOUT_S = 1.0
 """The timeout of one `ReportLoad`."""
 
-EAGER_S = 2.0
-EAGER_PAUSE_S = 0.1
-PATIENT_PAUSE_S = 0.5
-"""The polling pause, during the first `EAGER_S` seconds and after them."""
+FAST_POLL_PERIOD_S = 2.0
+FAST_POLL_INTERVAL_S = 0.1
+SLOW_POLL_INTERVAL_S = 0.5
+"""The seconds between two polls, during the first `FAST_POLL_PERIOD_S` seconds and after them."""
 
-ROUNDS_PER_S = 500
-"""The limit for all servers together; with more servers, the pauses grow."""
+MAX_POLLS_PER_S = 500
+"""The maximum polls per second of all servers together. With more servers, the intervals grow."""
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -44,16 +44,16 @@ class IdleTarget:
     """The server to poll."""
 
     address: str
-    """`host:port`."""
+    """The server's address, as `host:port`."""
     service_names: tuple[str, ...] = ()
-    """All of them must be idle. Without any, the server counts as idle at once."""
+    """The services that must all be idle. Without any, the server counts as idle at once."""
     scope: str = ""
     """The scope in every `ReportLoad`."""
     credentials: Credentials | None = None
-    """None: plain text."""
+    """The credentials for the connection; None: plain text."""
 
     @property
-    def server(self) -> Server:
+    def server(self) -> ServerTarget:
         """The server's address and credentials."""
         return self.address, self.credentials
 
@@ -70,12 +70,12 @@ class IdlenessWatch(Generic[Key]):
         self._loop = loop
         self._on_idle = on_idle
         self._tasks: dict[Key, asyncio.Task[None]] = {}
-        self._ending: set[asyncio.Task[None]] = set()
+        self._cancelled_tasks: set[asyncio.Task[None]] = set()
 
     def add(self, key: Key, target: IdleTarget) -> None:
-        """Poll a server under a key of the caller; it replaces the previous server of the key."""
+        """Start polling a server under the caller's key, replacing any previous server with that key."""
         self.remove(key)
-        self._tasks[key] = self._loop.spawn(self._watch(key, target))
+        self._tasks[key] = self._loop.spawn(self._report_when_idle(key, target))
 
     def remove(self, key: Key) -> None:
         """Stop polling a server; no effect if the key is unknown."""
@@ -83,71 +83,78 @@ class IdlenessWatch(Generic[Key]):
         if task is None:
             return
         task.cancel()
-        self._ending.add(task)
-        task.add_done_callback(self._ending.discard)
+        self._cancelled_tasks.add(task)
+        task.add_done_callback(self._cancelled_tasks.discard)
 
     async def close(self) -> None:
         """Stop polling all servers, and return when all connections are closed."""
         for key in list(self._tasks):
             self.remove(key)
-        if self._ending:
-            await asyncio.wait(list(self._ending))
+        if self._cancelled_tasks:
+            await asyncio.wait(list(self._cancelled_tasks))
 
-    async def _watch(self, key: Key, target: IdleTarget) -> None:
+    async def _report_when_idle(self, key: Key, target: IdleTarget) -> None:
         try:
-            detail = await self._until_idle(target) if target.service_names else "there is no service to ask"
+            detail = await self._wait_until_idle(target) if target.service_names else "there is no service to ask"
         except OperationError as error:
             detail = f"no connection to {target.address}: {error}"
         del self._tasks[key]
         self._on_idle(key, detail)
 
-    async def _until_idle(self, target: IdleTarget) -> str:
+    async def _wait_until_idle(self, target: IdleTarget) -> str:
         started = self._loop.time()
         async with connect(target.server) as channel:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
             while True:
-                loads = await asyncio.gather(*(_ask(stub, target, name) for name in target.service_names))
+                loads = await asyncio.gather(*(_fetch_load(stub, target, name) for name in target.service_names))
                 if not any(load.current_requests for load in loads):
-                    return "; ".join(load.unknown for load in loads if load.unknown) or "no request is running"
-                is_eager = self._loop.time() - started < EAGER_S
-                pause = EAGER_PAUSE_S if is_eager else PATIENT_PAUSE_S
-                await asyncio.sleep(max(pause, len(self._tasks) / ROUNDS_PER_S))
+                    return (
+                        "; ".join(load.unknown_reason for load in loads if load.unknown_reason)
+                        or "no request is running"
+                    )
+                is_polling_fast = self._loop.time() - started < FAST_POLL_PERIOD_S
+                interval_s = FAST_POLL_INTERVAL_S if is_polling_fast else SLOW_POLL_INTERVAL_S
+                await asyncio.sleep(max(interval_s, len(self._tasks) / MAX_POLLS_PER_S))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Load:
+class _RunningRequests:
     current_requests: int = 0
-    unknown: str = ""
-    """Why the number of requests is unknown."""
+    unknown_reason: str = ""
+    """The reason why the number of requests is unknown; empty if it is known."""
 
 
-async def _ask(stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub, target: IdleTarget, name: str) -> _Load:
+async def _fetch_load(
+    stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub, target: IdleTarget, name: str
+) -> _RunningRequests:
     request = load_reporting_pb2.LoadReportRequest(scope=target.scope, service_name=name)
     try:
-        response = await with_retry(lambda: stub.ReportLoad(request, timeout=ANSWER_S))
+        response = await call_with_retry(lambda: stub.ReportLoad(request, timeout=REPORT_LOAD_TIMEOUT_S))
     except grpc.aio.AioRpcError as error:
         if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED or await _is_busy(target, error):
-            return _Load(current_requests=1)
-        return _Load(unknown=f'service "{name}" does not report its load: {_reason(target, error)}')
-    return _Load(current_requests=max(0, response.server_stats.current_requests))
+            return _RunningRequests(current_requests=1)
+        return _RunningRequests(
+            unknown_reason=f'service "{name}" does not report its load: {_describe_rpc_error(target, error)}'
+        )
+    return _RunningRequests(current_requests=max(0, response.server_stats.current_requests))
 
 
 async def _is_busy(target: IdleTarget, error: grpc.aio.AioRpcError) -> bool:
     is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-    return is_late and await server_answers(target.server, timeout_s=ANSWER_S)
+    return is_late and await is_server_responsive(target.server, timeout_s=REPORT_LOAD_TIMEOUT_S)
 
 
-def _reason(target: IdleTarget, error: grpc.aio.AioRpcError) -> str:
+def _describe_rpc_error(target: IdleTarget, error: grpc.aio.AioRpcError) -> str:
     match error.code():
         case grpc.StatusCode.DEADLINE_EXCEEDED:
-            return f"no answer within {ANSWER_S:g} s"
+            return f"no answer within {REPORT_LOAD_TIMEOUT_S:g} s"
         case grpc.StatusCode.UNAVAILABLE:
             # gRPC's text is a chain of causes. The last one helps users.
             cause = (error.details() or "").rsplit(": ", maxsplit=1)[-1]
-            return f"no connection to {target.address}: {brief(cause)}"
+            return f"no connection to {target.address}: {to_printable_line(cause)}"
         case grpc.StatusCode.UNIMPLEMENTED:
             return "the server does not implement Quaestor.LoadReporting.LoadReportingGrpc"
         case grpc.StatusCode.OUT_OF_RANGE:
             return "it is not offered for monitoring"
         case code:
-            return f"{code.name}: {brief(error.details())}"
+            return f"{code.name}: {to_printable_line(error.details())}"

@@ -32,48 +32,54 @@ from urllib.parse import quote
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
-from quaestor_actors.adapters.connections.server_connection import brief
-from quaestor_actors.adapters.connections.tcp import LINE_LIMIT, cause_of, connection
-from quaestor_actors.adapters.connections.tls import client_context
+from quaestor_actors.adapters.connections.server_connection import to_printable_line
+from quaestor_actors.adapters.connections.tcp import LINE_LIMIT, describe_connection_error, open_tcp_connection
+from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport
 from quaestor_actors.adapters.machine import spawning
-from quaestor_actors.adapters.members.launching import for_directory, without_secrets
+from quaestor_actors.adapters.members.launching import remove_risky_pwd_variables, remove_secrets
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import followed, moved_away
+from quaestor_actors.util.directory_names import find_retargeted_links, substitute_link_targets
 
-CHECKS_AT_ONCE = 32
+MAX_CONCURRENT_CHECKS = 32
 """The limit of simultaneous checks. Others wait, and their timeouts start after the wait."""
 
-LONGEST_TURN_S = 1.0
-"""A check that takes longer no longer counts. Else the hung members of one agent would delay the checks of all."""
+MAX_SLOT_HOLD_S = 1.0
+"""The seconds after which a running check frees its slot among the simultaneous checks.
 
-FIRST_PAUSE_S = 0.02
+Otherwise the hung members of one agent would delay the checks of all.
+"""
 
-LAST_PAUSE_S = 1.0
-"""The pause between two checks of a target that has not served yet. It doubles up to the last pause or the interval."""
+STARTUP_MIN_DELAY_S = 0.02
 
-FIRST_RUN_PAUSE_S = 0.1
+STARTUP_MAX_DELAY_S = 1.0
+"""The first and the longest delay between two checks of a target that has not served yet.
 
-LAST_RUN_PAUSE_S = 2.0
-"""The same for commands, because running a command costs more than connecting."""
+The delay doubles after each check, and never exceeds the target's interval.
+"""
 
-AWAY_PAUSE_S = 1.0
-"""The longest pause for a server that could not be reached, because a refused connection costs almost nothing."""
+COMMAND_STARTUP_MIN_DELAY_S = 0.1
 
-FAREWELL_BYTES = 65_536
+COMMAND_STARTUP_MAX_DELAY_S = 2.0
+"""The first and the longest startup delay for commands. Running a command costs more than connecting."""
 
-FAREWELL_S = 0.2
+UNREACHABLE_MAX_DELAY_S = 1.0
+"""The longest delay between checks of an unreachable server. A refused connection costs almost nothing."""
+
+DISCARD_MAX_BYTES = 65_536
+
+DISCARD_TIMEOUT_S = 0.2
 """The limits for reading and discarding the rest of an answer. A server whose answer is cut off logs errors."""
 
-OUTPUT_BYTES = 4_096
-"""The end of a command's output that is kept, to quote its last line."""
+OUTPUT_TAIL_BYTES = 4_096
+"""The number of bytes kept from the end of a command's output, to quote its last line."""
 
 PIPE_BYTES = 65_536
 """The capacity of a pipe (pipe(7)), so that one read empties it."""
@@ -83,14 +89,14 @@ KILL_WAIT_S = 1.0
 
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})(?: .*)?\r?\n", re.DOTALL)
 
-# Letters with a meaning in a request target stay. Everything else, above all line breaks, is percent-encoded.
-_TARGET_LETTERS = "/?:@!$&'()*+,;=~%[]"
+# Characters with a meaning in a request target stay. Everything else, above all line breaks, is percent-encoded.
+_SAFE_URL_CHARACTERS = "/?:@!$&'()*+,;=~%[]"
 
 Key = TypeVar("Key", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class CheckResult:
     """The result of one check."""
 
     health: Health
@@ -98,34 +104,34 @@ class Verdict:
     """The reason, as one printable line for users."""
 
 
-Check = Callable[[], Awaitable[Verdict]]
+Check = Callable[[], Awaitable[CheckResult]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlainTarget:
-    """What to check, and how often."""
+    """The target of a TCP, HTTP or command probe, with its interval and timeout."""
 
     spec: ProbeSpec
     """The probe, of kind tcp, http or exec. The fields below replace its interval and timeout."""
     host_name: str
     port: int | None = None
-    """Required, except for commands."""
+    """The port to check. Only a command probe may have none."""
     interval_s: float
-    """The pause after each check, once the target has served."""
+    """The seconds to wait after each check, once the target has served."""
     timeout_s: float
     """The timeout of one check."""
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Added to the environment of a command. May hold secrets."""
+    """The variables that are added to the environment of a command. They may hold secrets."""
     working_directory: str | None = None
     """The working directory of a command; None: that of this process."""
     links: tuple[tuple[str, str], ...] = ()
-    """Links in the paths of a command, each with the folder behind it, which counts even if they lead elsewhere now."""
+    """The symlinks in a command's paths, each with the target directory to use even if the link changes."""
     use_tls: bool = False
-    """For kind http: use HTTPS, and require a trusted certificate for `host_name`."""
+    """Whether an http probe uses HTTPS and requires a trusted certificate for `host_name`."""
     tls: ClientTls = field(default_factory=ClientTls)
-    """Used with `use_tls`."""
+    """The TLS settings that apply with `use_tls`."""
     process: ProcessId | None = None
-    """The port is shared: only this process counts."""
+    """The process to check when several share the port; None: the port is not shared."""
 
     def __post_init__(self) -> None:
         """Check the kind and the port.
@@ -158,50 +164,50 @@ class PlainProbes(Generic[Key]):
         self._on_report = on_report
         self._on_check = on_check
         self._tasks: dict[Key, asyncio.Task[None]] = {}
-        self._ending: set[asyncio.Task[None]] = set()
-        self._last: dict[Key, HealthReport[Key]] = {}
-        self._turns = asyncio.Semaphore(CHECKS_AT_ONCE)
+        self._cancelled_tasks: set[asyncio.Task[None]] = set()
+        self._last_reports: dict[Key, HealthReport[Key]] = {}
+        self._check_slots = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
 
     def add(self, key: Key, target: PlainTarget) -> None:
-        """Check a target under a key of the caller; it replaces the previous target of the key."""
+        """Start checking a target under the caller's key, replacing any previous target with that key."""
         self.remove(key)
-        self._tasks[key] = self._loop.spawn(self._run(key, target))
+        self._tasks[key] = self._loop.spawn(self._probe_target(key, target))
 
     def remove(self, key: Key) -> None:
         """Stop checking a target, and kill its running command; no effect if the key is unknown."""
         task = self._tasks.pop(key, None)
         if task is None:
             return
-        self._last.pop(key, None)
+        self._last_reports.pop(key, None)
         task.cancel()
-        self._ending.add(task)
-        task.add_done_callback(self._ending.discard)
+        self._cancelled_tasks.add(task)
+        task.add_done_callback(self._cancelled_tasks.discard)
 
     async def close(self) -> None:
         """Stop all checks, and return when every connection is closed and every command has ended."""
         for key in list(self._tasks):
             self.remove(key)
-        if self._ending:
-            await asyncio.wait(list(self._ending))
+        if self._cancelled_tasks:
+            await asyncio.wait(list(self._cancelled_tasks))
 
-    async def _run(self, key: Key, target: PlainTarget) -> None:
+    async def _probe_target(self, key: Key, target: PlainTarget) -> None:
         if target.process is None:
-            await self._check_regularly(key, target, self._check_of(target))
+            await self._check_regularly(key, target, self._build_check(target))
             return
         async with ProcessRelay(target.process, target.host_name, target.port or 0) as relay:
-            check = self._check_of(replace(target, port=relay.port))
-            await self._check_regularly(key, target, partial(_check_behind, relay, target, check))
+            check = self._build_check(replace(target, port=relay.port))
+            await self._check_regularly(key, target, partial(_check_through_relay, relay, target, check))
 
     async def _check_regularly(self, key: Key, target: PlainTarget, check: Check) -> None:
         probe = PlainProbe(
             target=target,
-            check=partial(self._in_turn, key, check),
-            spread=_spread(key),
-            heard=partial(self._heard, key),
+            check=partial(self._run_check_in_slot, key, check),
+            phase_offset=_compute_phase_offset(key),
+            on_result=partial(self._report_if_changed, key),
         )
         await probe.run()
 
-    def _check_of(self, target: PlainTarget) -> Check:
+    def _build_check(self, target: PlainTarget) -> Check:
         if target.spec.kind is ProbeKind.EXEC:
             command = CommandProbe(
                 target.spec.command,
@@ -211,132 +217,135 @@ class PlainProbes(Generic[Key]):
                 working_directory=target.working_directory,
                 links=target.links,
             )
-            return partial(command.succeeds, timeout_s=target.timeout_s)
-        # PlainTarget ensures that there is one.
+            return partial(command.run_check, timeout_s=target.timeout_s)
+        # PlainTarget ensures that there is a port.
         port = target.port or 0
         if target.spec.kind is ProbeKind.TCP:
-            return partial(accepts_connections, target.host_name, port, timeout_s=target.timeout_s)
-        return partial(_get, target, port)
+            return partial(check_tcp_connect, target.host_name, port, timeout_s=target.timeout_s)
+        return partial(_check_http_target, target, port)
 
-    async def _in_turn(self, key: Key, check: Check) -> Verdict:
-        await self._turns.acquire()
-        began, has_turn = time.monotonic(), True
+    async def _run_check_in_slot(self, key: Key, check: Check) -> CheckResult:
+        await self._check_slots.acquire()
+        began, holds_slot = time.monotonic(), True
 
-        def end_turn() -> None:
-            nonlocal has_turn
-            if has_turn:
-                has_turn = False
-                self._turns.release()
+        def release_slot() -> None:
+            nonlocal holds_slot
+            if holds_slot:
+                holds_slot = False
+                self._check_slots.release()
 
-        timer = asyncio.get_running_loop().call_later(LONGEST_TURN_S, end_turn)
+        timer = asyncio.get_running_loop().call_later(MAX_SLOT_HOLD_S, release_slot)
         try:
             return await check()
         finally:
             timer.cancel()
-            end_turn()
+            release_slot()
             if self._on_check is not None:
                 self._on_check(key, time.monotonic() - began)
 
-    def _heard(self, key: Key, verdict: Verdict) -> None:
+    def _report_if_changed(self, key: Key, verdict: CheckResult) -> None:
         report = HealthReport(key=key, health=verdict.health, detail=verdict.detail, services=())
-        if report != self._last.get(key):
-            self._last[key] = report
+        if report != self._last_reports.get(key):
+            self._last_reports[key] = report
             self._on_report(report)
 
 
 class PlainProbe:
     """Checks one target again and again. Belongs to one asyncio loop."""
 
-    def __init__(self, *, target: PlainTarget, check: Check, spread: float, heard: Callable[[Verdict], None]) -> None:
-        """Take the settings; `run` checks until it is cancelled.
+    def __init__(
+        self, *, target: PlainTarget, check: Check, phase_offset: float, on_result: Callable[[CheckResult], None]
+    ) -> None:
+        """Store the settings; `run` then checks the target until it is cancelled.
 
         Args:
             target: What to check, and how often.
             check: Checks once.
-            spread: The share of the interval, 0 to 1, before the first check after the target has begun to serve.
-            heard: Called with every verdict.
+            phase_offset: The share of the interval, 0 to 1, before the first check after the target has begun to serve.
+            on_result: Called with every verdict.
         """
         self._target = target
         self._check = check
-        self._spread = spread
-        self._heard = heard
+        self._phase_offset = phase_offset
+        self._on_result = on_result
 
     async def run(self) -> None:
         """Check often until the target serves for the first time, then at its interval."""
-        await self._until_serving()
-        await asyncio.sleep(self._target.interval_s * self._spread)
+        await self._check_until_serving()
+        await asyncio.sleep(self._target.interval_s * self._phase_offset)
         while True:
             verdict = await self._check()
-            self._heard(verdict)
-            await asyncio.sleep(self._pause_after(verdict))
+            self._on_result(verdict)
+            await asyncio.sleep(self._choose_next_delay(verdict))
 
-    async def _until_serving(self) -> None:
+    async def _check_until_serving(self) -> None:
         is_command = self._target.spec.kind is ProbeKind.EXEC
-        pause = FIRST_RUN_PAUSE_S if is_command else FIRST_PAUSE_S
-        last_pause = min(LAST_RUN_PAUSE_S if is_command else LAST_PAUSE_S, self._target.interval_s)
+        delay_s = COMMAND_STARTUP_MIN_DELAY_S if is_command else STARTUP_MIN_DELAY_S
+        max_delay_s = min(COMMAND_STARTUP_MAX_DELAY_S if is_command else STARTUP_MAX_DELAY_S, self._target.interval_s)
         while True:
             verdict = await self._check()
-            self._heard(verdict)
+            self._on_result(verdict)
             if verdict.health is Health.SERVING:
                 return
-            await asyncio.sleep(pause)
-            pause = min(pause * 2, last_pause)
+            await asyncio.sleep(delay_s)
+            delay_s = min(delay_s * 2, max_delay_s)
 
-    def _pause_after(self, verdict: Verdict) -> float:
+    def _choose_next_delay(self, verdict: CheckResult) -> float:
         if verdict.health is Health.UNREACHABLE:
-            return min(self._target.interval_s, AWAY_PAUSE_S)
+            return min(self._target.interval_s, UNREACHABLE_MAX_DELAY_S)
         return self._target.interval_s
 
 
-async def _check_behind(relay: ProcessRelay, target: PlainTarget, check: Check) -> Verdict:
+async def _check_through_relay(relay: ProcessRelay, target: PlainTarget, check: Check) -> CheckResult:
     """Check the one process to which a relay leads."""
-    if (obstacle := await relay.obstacle()) is not None:
+    if (obstacle := await relay.explain_unreachable()) is not None:
         where = join_address(target.host_name, target.port or 0)
-        return Verdict(health=Health.UNREACHABLE, detail=f"{obstacle} (connection to {where})")
+        return CheckResult(health=Health.UNREACHABLE, detail=f"{obstacle} (connection to {where})")
     verdict = await check()
-    return replace(verdict, detail=relay.translated(verdict.detail))
+    return replace(verdict, detail=relay.replace_relay_port(verdict.detail))
 
 
-async def _get(target: PlainTarget, port: int) -> Verdict:
+async def _check_http_target(target: PlainTarget, port: int) -> CheckResult:
     try:
         # Read each time, because the files may change.
-        tls = client_context(**asdict(target.tls)) if target.use_tls else None
+        tls = load_client_context(**asdict(target.tls)) if target.use_tls else None
     except OperationError as error:
-        return Verdict(health=Health.UNREACHABLE, detail=brief(str(error)))
-    return await answers_get(target.host_name, port, target.spec.path, timeout_s=target.timeout_s, tls=tls)
+        return CheckResult(health=Health.UNREACHABLE, detail=to_printable_line(str(error)))
+    return await check_http_get(target.host_name, port, target.spec.path, timeout_s=target.timeout_s, tls=tls)
 
 
-def _spread(key: Hashable) -> float:
+def _compute_phase_offset(key: Hashable) -> float:
     """Return a number from 0 to 1 that depends only on the key. Unlike `hash`, it is the same in every process."""
     return zlib.crc32(repr(key).encode()) / 2**32
 
 
-async def accepts_connections(host_name: str, port: int, *, timeout_s: float) -> Verdict:
+async def check_tcp_connect(host_name: str, port: int, *, timeout_s: float) -> CheckResult:
     """Check whether the server accepts a connection in time; it is closed at once."""
     try:
-        async with AwakeTimeout(timeout_s), connection(host_name, port):
-            return Verdict(health=Health.SERVING, detail="accepts connections")
+        async with AwakeTimeout(timeout_s), open_tcp_connection(host_name, port):
+            return CheckResult(health=Health.SERVING, detail="accepts connections")
     except TimeoutError:
-        return _timed_out(timeout_s)
+        return _build_timeout_result(timeout_s)
     except OSError as error:
-        return _unreachable(host_name, port, error)
+        return _build_unreachable_result(host_name, port, error)
 
 
-def _timed_out(timeout_s: float) -> Verdict:
+def _build_timeout_result(timeout_s: float) -> CheckResult:
     """Return the verdict of a check that got no answer in time."""
-    return Verdict(health=Health.TIMEOUT, detail=f"no answer within {timeout_s:g} s")
+    return CheckResult(health=Health.TIMEOUT, detail=f"no answer within {timeout_s:g} s")
 
 
-def _unreachable(host_name: str, port: int, error: OSError) -> Verdict:
+def _build_unreachable_result(host_name: str, port: int, error: OSError) -> CheckResult:
     """Return the verdict of a check whose connection failed or broke."""
-    return Verdict(
-        health=Health.UNREACHABLE, detail=f"{cause_of(error)} (connection to {join_address(host_name, port)})"
+    return CheckResult(
+        health=Health.UNREACHABLE,
+        detail=f"{describe_connection_error(error)} (connection to {join_address(host_name, port)})",
     )
 
 
-async def answers_get(
+async def check_http_get(
     host_name: str, port: int, path: str, *, timeout_s: float, tls: ssl.SSLContext | None = None
-) -> Verdict:
+) -> CheckResult:
     """Send one GET request, and check the status.
 
     Args:
@@ -347,27 +356,30 @@ async def answers_get(
         tls: The trusted certificates; None: plain text.
     """
     try:
-        async with AwakeTimeout(timeout_s) as patience, connection(host_name, port, tls=tls) as (reader, writer):
-            writer.write(_http_request(host_name, port, path))
+        async with (
+            AwakeTimeout(timeout_s) as timeout,
+            open_tcp_connection(host_name, port, tls=tls) as (reader, writer),
+        ):
+            writer.write(_build_http_request(host_name, port, path))
             line = await _read_status_line(reader)
-            patience.end()
+            timeout.end()
             if line.endswith(b"\n"):
-                await _discard_rest(reader)
+                await _discard_rest_of_response(reader)
     except TimeoutError:
-        return _timed_out(timeout_s)
+        return _build_timeout_result(timeout_s)
     except OSError as error:
-        return _unreachable(host_name, port, error)
+        return _build_unreachable_result(host_name, port, error)
     if line:
         return _judge_status_line(path, line)
     detail = f"{join_address(host_name, port)} closed the connection without an answer"
-    return Verdict(health=Health.UNREACHABLE, detail=detail)
+    return CheckResult(health=Health.UNREACHABLE, detail=detail)
 
 
-def _http_request(host_name: str, port: int, path: str) -> bytes:
+def _build_http_request(host_name: str, port: int, path: str) -> bytes:
     # The same encoding as for the DNS lookup.
     host = host_name if host_name.isascii() else host_name.encode("idna").decode("ascii")
     lines = (
-        f"GET {quote(path, safe=_TARGET_LETTERS)} HTTP/1.1",
+        f"GET {quote(path, safe=_SAFE_URL_CHARACTERS)} HTTP/1.1",
         f"Host: {join_address(host, port)}",
         "User-Agent: quaestor-probe",
         "Accept: */*",
@@ -386,25 +398,28 @@ async def _read_status_line(reader: asyncio.StreamReader) -> bytes:
         return await reader.read(LINE_LIMIT)
 
 
-async def _discard_rest(reader: asyncio.StreamReader) -> None:
+async def _discard_rest_of_response(reader: asyncio.StreamReader) -> None:
     # The status is known, so the rest of the answer cannot change the verdict.
     with suppress(TimeoutError, OSError, asyncio.IncompleteReadError):
-        async with asyncio.timeout(FAREWELL_S):
-            await reader.readexactly(FAREWELL_BYTES)
+        async with asyncio.timeout(DISCARD_TIMEOUT_S):
+            await reader.readexactly(DISCARD_MAX_BYTES)
 
 
-def _judge_status_line(path: str, line: bytes) -> Verdict:
+def _judge_status_line(path: str, line: bytes) -> CheckResult:
     found = _STATUS_LINE.fullmatch(line)
     if found is None:
-        answer = brief(line.decode("latin-1").strip())
-        return Verdict(health=Health.NOT_SERVING, detail=f'the answer is not HTTP: "{answer}"')
+        answer = to_printable_line(line.decode("latin-1").strip())
+        return CheckResult(health=Health.NOT_SERVING, detail=f'the answer is not HTTP: "{answer}"')
     status = int(found[1])
     health = Health.SERVING if 200 <= status < 400 else Health.NOT_SERVING  # noqa: PLR2004 - RFC 9110's classes
-    return Verdict(health=health, detail=brief(f"GET {path} is answered with status {status}"))
+    return CheckResult(health=health, detail=to_printable_line(f"GET {path} is answered with status {status}"))
 
 
-_late_starts: dict[tuple[str, str | None], tuple[bounded.Call[subprocess.Popen[bytes]], str]] = {}
-"""By command and directory, each with the path that it waits for. A failing member gets a new probe for each check."""
+_abandoned_starts: dict[tuple[str, str | None], tuple[bounded.BackgroundCall[subprocess.Popen[bytes]], str]] = {}
+"""The command starts that outlasted their check, by command and directory, each with its awaited path.
+
+They are kept in the module because a failing member gets a new probe for each check.
+"""
 
 
 class CommandProbe:
@@ -420,77 +435,83 @@ class CommandProbe:
         working_directory: str | None,
         links: tuple[tuple[str, str], ...] = (),
     ) -> None:
-        """Take the command.
+        """Store the command line and the settings to run it with.
 
         Args:
             command: The command line, split like in a shell but run without one.
             host_name: Replaces `{HostName}`, also in the environment.
-            port: Replaces `{Port}`; None: an empty text does.
+            port: Replaces `{Port}`; None: the placeholder becomes empty.
             environment: Added to the environment of this process, without its secrets.
             working_directory: None: that of this process.
             links: as in `PlainTarget`.
         """
         self._command = command
-        self._filled = partial(filled, host_name=host_name, port=port)
-        self._environment = {name: self._filled(value) for name, value in environment.items()}
+        self._fill_placeholders = partial(fill_address_placeholders, host_name=host_name, port=port)
+        self._environment = {name: self._fill_placeholders(value) for name, value in environment.items()}
         self._working_directory = working_directory
         self._links = links
-        self._run: _RunningCommand | None = None
+        self._running_command: _RunningCommand | None = None
         self._is_starting = False
-        self._awaited = ""
-        """The path that the start has touched last."""
+        self._awaited_path = ""
+        """The last path that was accessed to start the command. It is named if the start hangs."""
 
-    async def succeeds(self, *, timeout_s: float) -> Verdict:
+    async def run_check(self, *, timeout_s: float) -> CheckResult:
         """Check whether the command exits with code 0 in time. After the timeout, its whole process group is killed."""
         try:
             async with AwakeTimeout(timeout_s):
-                if self._run is not None:
-                    await self._run.ended.wait()
-                self._run = _RunningCommand(await self._start_on_thread())
-                await self._run.ended.wait()
+                if self._running_command is not None:
+                    await self._running_command.exit_event.wait()
+                self._running_command = _RunningCommand(await self._start_on_thread())
+                await self._running_command.exit_event.wait()
         except TimeoutError:
             if self._is_starting:
-                return Verdict(health=Health.TIMEOUT, detail=brief(str(UnresponsiveError(self._awaited))))
-            return Verdict(health=Health.TIMEOUT, detail=f"the command did not end within {timeout_s:g} s")
+                return CheckResult(
+                    health=Health.TIMEOUT, detail=to_printable_line(str(UnresponsiveError(self._awaited_path)))
+                )
+            return CheckResult(health=Health.TIMEOUT, detail=f"the command did not end within {timeout_s:g} s")
         except (OSError, ValueError) as error:
             # ValueError: an unclosed quote, a NUL, or `=` in a variable's name.
-            return Verdict(health=Health.NOT_SERVING, detail=f"the command cannot be run: {_why_not_started(error)}")
+            return CheckResult(
+                health=Health.NOT_SERVING, detail=f"the command cannot be run: {_explain_start_failure(error)}"
+            )
         finally:
-            await self._end()
-        return _judge_command(self._run)
+            await self._kill_running_command()
+        return _judge_command(self._running_command)
 
     async def _start_on_thread(self) -> subprocess.Popen[bytes]:
-        """Start the command. A start that has outlasted its check ends first, so processes do not pile up."""
+        """Start the command on a thread, after any start left from an earlier check, so that none pile up."""
         key, self._is_starting = (self._command, self._working_directory), True
-        if (late := _late_starts.get(key)) is not None:
-            self._awaited = late[1]
-            await _await_end(late[0])
-            _late_starts.pop(key, None)
-        call = bounded.Call(self._start)
+        if (late := _abandoned_starts.get(key)) is not None:
+            self._awaited_path = late[1]
+            await _wait_for_call(late[0])
+            _abandoned_starts.pop(key, None)
+        call = bounded.BackgroundCall(self._spawn_command)
         try:
-            await _await_end(call)
+            await _wait_for_call(call)
         except asyncio.CancelledError:
-            call.abandon(_discard)
-            _late_starts[key] = call, self._awaited
+            call.abandon(_kill_abandoned_process)
+            _abandoned_starts[key] = call, self._awaited_path
             # The command may run already, and must have ended when the probes are closed.
             with suppress(TimeoutError):
                 async with asyncio.timeout(KILL_WAIT_S):
-                    await _await_end(call)
+                    await _wait_for_call(call)
             raise
         self._is_starting = False
-        return call.result()
+        return call.get_result()
 
-    def _start(self) -> subprocess.Popen[bytes]:
-        self._awaited = next((link for link, _ in self._links), self._command)
-        moved = moved_away(self._links)
-        arguments = [followed(self._filled(argument), moved) for argument in shlex.split(self._command)]
+    def _spawn_command(self) -> subprocess.Popen[bytes]:
+        self._awaited_path = next((link for link, _ in self._links), self._command)
+        moved = find_retargeted_links(self._links)
+        arguments = [
+            substitute_link_targets(self._fill_placeholders(argument), moved) for argument in shlex.split(self._command)
+        ]
         if not arguments:
             raise ValueError("it is empty")
-        directory = None if self._working_directory is None else followed(self._working_directory, moved)
+        directory = None if self._working_directory is None else substitute_link_targets(self._working_directory, moved)
         for path in filter(None, (directory, arguments[0])):
-            self._awaited = path
+            self._awaited_path = path
             if spawning.POPEN_BLOCKS_THREADS or path is directory:
-                bounded.ask_server(shutil.which(path) or path)
+                bounded.probe_file_system(shutil.which(path) or path)
         return subprocess.Popen(
             arguments,
             stdin=subprocess.DEVNULL,
@@ -498,24 +519,24 @@ class CommandProbe:
             stderr=subprocess.STDOUT,
             bufsize=0,
             env={
-                **for_directory(without_secrets(os.environ), directory),
-                **{name: followed(value, moved) for name, value in self._environment.items()},
+                **remove_risky_pwd_variables(remove_secrets(os.environ), directory),
+                **{name: substitute_link_targets(value, moved) for name, value in self._environment.items()},
             },
             cwd=directory,
             start_new_session=True,
         )
 
-    async def _end(self) -> None:
-        if self._run is None or self._run.ended.is_set():
+    async def _kill_running_command(self) -> None:
+        if self._running_command is None or self._running_command.exit_event.is_set():
             return
-        self._run.kill()
+        self._running_command.kill()
         # If it takes longer, it is reaped when it ends, and before the next one starts.
         with suppress(TimeoutError):
             async with asyncio.timeout(KILL_WAIT_S):
-                await self._run.ended.wait()
+                await self._running_command.exit_event.wait()
 
 
-async def _await_end(call: bounded.Call[subprocess.Popen[bytes]]) -> None:
+async def _wait_for_call(call: bounded.BackgroundCall[subprocess.Popen[bytes]]) -> None:
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
@@ -523,11 +544,11 @@ async def _await_end(call: bounded.Call[subprocess.Popen[bytes]]) -> None:
         with suppress(RuntimeError):
             loop.call_soon_threadsafe(ended.set)
 
-    call.on_end(wake)
+    call.add_done_callback(wake)
     await ended.wait()
 
 
-def _discard(process: subprocess.Popen[bytes]) -> None:
+def _kill_abandoned_process(process: subprocess.Popen[bytes]) -> None:
     with process:
         os.killpg(process.pid, signal.SIGKILL)
 
@@ -536,9 +557,9 @@ class _RunningCommand:
     """A running command. It is reaped when it ends, even if the check has been cancelled."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
-        self.ended = asyncio.Event()
+        self.exit_event = asyncio.Event()
         self.output = b""
-        """The end of its output."""
+        """The last bytes of the command's output."""
         self._process = process
         assert process.stdout is not None  # noqa: S101 - tells the type checker of stdout=PIPE
         self._stdout = process.stdout.fileno()
@@ -551,7 +572,7 @@ class _RunningCommand:
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._pidfd, self._reap)
         os.set_blocking(self._stdout, False)
-        self._loop.add_reader(self._stdout, self._read)
+        self._loop.add_reader(self._stdout, self._read_output)
 
     @property
     def exit_code(self) -> int:
@@ -564,7 +585,7 @@ class _RunningCommand:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process.pid, signal.SIGKILL)
 
-    def _read(self) -> None:
+    def _read_output(self) -> None:
         try:
             piece = os.read(self._stdout, PIPE_BYTES)
         except BlockingIOError:
@@ -573,37 +594,37 @@ class _RunningCommand:
             self._loop.remove_reader(self._stdout)
         output = self.output + piece
         # The ellipsis tells the supervisor's mask that the beginning of a secret may be missing.
-        self.output = output if len(output) <= OUTPUT_BYTES else b"..." + output[-OUTPUT_BYTES:]
+        self.output = output if len(output) <= OUTPUT_TAIL_BYTES else b"..." + output[-OUTPUT_TAIL_BYTES:]
 
     def _reap(self) -> None:
         # Until it is reaped, no other process can have its pid, which is also the id of the group.
         self.kill()
         # Do not wait for the output of processes that have left the group.
-        self._read()
+        self._read_output()
         self._loop.remove_reader(self._stdout)
         self._loop.remove_reader(self._pidfd)
         with self._process:
             os.close(self._pidfd)
-        self.ended.set()
+        self.exit_event.set()
 
 
-def _judge_command(run: _RunningCommand) -> Verdict:
+def _judge_command(run: _RunningCommand) -> CheckResult:
     if run.exit_code == 0:
-        return Verdict(health=Health.SERVING, detail="the command exits with code 0")
+        return CheckResult(health=Health.SERVING, detail="the command exits with code 0")
     lines = run.output.decode("utf-8", errors="replace").strip().splitlines()
-    last_line = f": {brief(lines[-1].strip())}" if lines else ""
-    return Verdict(health=Health.NOT_SERVING, detail=f"the command {_exit_text(run.exit_code)}{last_line}")
+    last_line = f": {to_printable_line(lines[-1].strip())}" if lines else ""
+    return CheckResult(health=Health.NOT_SERVING, detail=f"the command {_describe_exit(run.exit_code)}{last_line}")
 
 
-def _why_not_started(error: OSError | ValueError) -> str:
+def _explain_start_failure(error: OSError | ValueError) -> str:
     if not isinstance(error, OSError):
-        return brief(str(error))
+        return to_printable_line(str(error))
     if error.filename is None:
-        return brief(error.strerror)
-    return brief(f"{error.filename}: {error.strerror}")
+        return to_printable_line(error.strerror)
+    return to_printable_line(f"{error.filename}: {error.strerror}")
 
 
-def _exit_text(exit_code: int) -> str:
+def _describe_exit(exit_code: int) -> str:
     if exit_code > 0:
         return f"exited with code {exit_code}"
     try:

@@ -1,4 +1,4 @@
-"""Admits a host without data through one server of etcd."""
+"""Adds a host that has no etcd data yet to the members of etcd, through one of its servers."""
 
 from __future__ import annotations
 
@@ -7,83 +7,89 @@ import logging
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.keeper.hosts import Admitted, KeptEtcd, OtherHosts, ask_hosts, is_serving
-from quaestor_actors.adapters.keeper.peer_port import KnownCluster, ask_members
-from quaestor_actors.core.etcd.founding import Host
-from quaestor_actors.core.etcd.membership import Admission, CannotJoinError, ListedMember, admission, initial_cluster
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership, OtherHosts, fetch_host_reports, is_serving
+from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
+from quaestor_actors.core.etcd.founding import EtcdHost
+from quaestor_actors.core.etcd.membership import (
+    AdmissionStep,
+    CannotJoinError,
+    ListedMember,
+    format_initial_cluster,
+    plan_admission,
+)
 from quaestor_actors.core.store import StoreError, StoreUnavailableError
 
 if TYPE_CHECKING:
-    from quaestor_actors.adapters.etcd.members import EtcdMembers
+    from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 
-RETRY_S = 0.5
-CHANGE_S = 6.0
-"""How long etcd may refuse a change of its members after the one before."""
+RETRY_DELAY_S = 0.5
+MEMBER_CHANGE_TIMEOUT_S = 6.0
+"""The seconds for which etcd may refuse a change of its members after the previous change."""
 
 
 class Admitter:
     """Changes the members of etcd for a newcomer. It runs on the host of the server, or on that of the newcomer."""
 
-    def __init__(self, server: Host, store: EtcdMembers, kept: KeptEtcd, others: OtherHosts) -> None:
-        """Take the server and the way to it, this host, and the way to the others."""
-        self._server, self._store, self._kept, self._others = server, store, kept, others
+    def __init__(self, server: EtcdHost, store: EtcdAdminClient, local_etcd: LocalEtcd, others: OtherHosts) -> None:
+        """Store the admitting server, a client for it, this host's etcd, and the client for the other hosts."""
+        self._server, self._store, self._local_etcd, self._other_hosts = server, store, local_etcd, others
 
-    async def admit(self, newcomer: Host, ticket: str, urls: Collection[str]) -> Admitted:
-        """Make a host a member.
+    async def admit(self, newcomer: EtcdHost, ticket: str, urls: Collection[str]) -> NewMembership:
+        """Add a host to the members of etcd.
 
         Args:
             newcomer: the host.
             ticket: its ticket.
-            urls: those of all hosts, as the host of the server names them.
+            urls: the peer URLs of all hosts, as the host of the server names them.
 
         Raises:
             CannotJoinError: it may not join.
             StoreError: etcd refuses the change, or does not answer.
         """
-        files, key = self._kept.files, invitation_key(newcomer, self._server, self._kept.this)
-        end = asyncio.get_running_loop().time() + CHANGE_S
+        files, key = self._local_etcd.files, build_invitation_key(newcomer, self._server, self._local_etcd.this_host)
+        end = asyncio.get_running_loop().time() + MEMBER_CHANGE_TIMEOUT_S
         while True:
-            is_expected = files.invited.get(key) == ticket
+            is_expected = files.invitations.get(key) == ticket
             # There may be no majority without the newcomer.
-            members = await (self._list_uncertain() if is_expected else self._store.members())
+            members = await (self._list_members_without_quorum() if is_expected else self._store.list_members())
             unnamed = [each for each in members if each.name and not each.is_at(*urls)]
-            reports = await ask_hosts(self._others, (each.host for each in unnamed))
+            reports = await fetch_host_reports(self._other_hosts, (each.host for each in unnamed))
             serving = [each.member_id for each in unnamed if is_serving(reports[each.name])]
-            change = admission(members, newcomer.url, urls, is_expected=is_expected, serving=serving)
-            if change == Admission():
-                return describe_place(members, newcomer)
+            change = plan_admission(members, newcomer.url, urls, is_expected=is_expected, serving_ids=serving)
+            if change == AdmissionStep():
+                return build_membership(members, newcomer)
             try:
-                if change.removes:
-                    await self._store.remove(change.removes)
+                if change.member_to_remove:
+                    await self._store.remove_member(change.member_to_remove)
                     text = "%s takes the place of the member %s of etcd"
-                    logging.getLogger("etcd").warning(text, newcomer.address, change.removes)
+                    logging.getLogger("etcd").warning(text, newcomer.address, change.member_to_remove)
                 else:
                     # The answer may be lost, and the host asks again then.
-                    files.invite(key, ticket)
-                    await self._store.add(newcomer.url)
+                    files.record_invitation(key, ticket)
+                    await self._store.add_member(newcomer.url)
             except StoreUnavailableError:
                 if asyncio.get_running_loop().time() > end:
                     raise
-                await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(RETRY_DELAY_S)
 
-    async def _list_uncertain(self) -> Sequence[ListedMember]:
-        found = await ask_members(self._server.url, self._kept.tls)
-        if not isinstance(found, KnownCluster):
+    async def _list_members_without_quorum(self) -> Sequence[ListedMember]:
+        found = await fetch_members(self._server.url, self._local_etcd.tls)
+        if not isinstance(found, EtcdClusterView):
             raise StoreUnavailableError(f"its etcd does not answer at {self._server.url}")
         return found.members
 
 
-def invitation_key(newcomer: Host, server: Host, this: Host) -> str:
-    """Return the key of an invitation. It counts only at its server, as another one may list the previous member."""
+def build_invitation_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -> str:
+    """Return the key of an invitation. It is per server, as another one may list the previous member."""
     return newcomer.url if server == this else f"{newcomer.url} at {server.url}"
 
 
-def describe_place(members: Sequence[ListedMember], newcomer: Host) -> Admitted:
-    """Return the place of a host that is among the members."""
+def build_membership(members: Sequence[ListedMember], newcomer: EtcdHost) -> NewMembership:
+    """Return the initial cluster and the member id of a host that is already among the members."""
     (own,) = (each for each in members if each.is_at(newcomer.url))
-    return Admitted(initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
+    return NewMembership(format_initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
 
 
-def explain_refusal(server: Host, error: StoreError | CannotJoinError) -> str:
-    """Return why a host has not admitted another one."""
+def explain_refusal(server: EtcdHost, error: StoreError | CannotJoinError) -> str:
+    """Return the message that says why a server has not admitted this host."""
     return f"{server.address} cannot take this host in: {error}"

@@ -11,9 +11,9 @@ from pathlib import Path
 from quaestor_actors.adapters.connections.cookie_identity import list_own_addresses, make_identity
 from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, read_cookie
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.core.etcd.flags import AUTHORITY_FILE, HOST_FILE
+from quaestor_actors.core.etcd.flags import CA_CERTIFICATE_FILE, HOST_CERTIFICATE_FILE
 
-_LOOPBACK = ("localhost", "127.0.0.1")
+_LOOPBACK_ADDRESSES = ("localhost", "127.0.0.1")
 
 
 def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | None) -> None:
@@ -29,22 +29,22 @@ def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | N
         OSError: the directory cannot be written.
     """
     cookie = b"" if cookie_file is None else read_cookie(cookie_file, remedy="start the cluster again")
-    addresses = {host_name, *_LOOPBACK, *(list_own_addresses() if cookie else ())}
-    authority, host = directory / AUTHORITY_FILE, directory / HOST_FILE
-    stamp = authority.with_name("stamp")
+    addresses = {host_name, *_LOOPBACK_ADDRESSES, *(list_own_addresses() if cookie else ())}
+    ca_file, host = directory / CA_CERTIFICATE_FILE, directory / HOST_CERTIFICATE_FILE
+    stamp = ca_file.with_name("stamp")
     with suppress(FileNotFoundError):
-        if stamp.read_bytes() == _compute_stamp(cookie, addresses, (authority.read_bytes(), host.read_bytes())):
+        if stamp.read_bytes() == _compute_stamp(cookie, addresses, (ca_file.read_bytes(), host.read_bytes())):
             return
     identity = make_identity(cookie or os.urandom(COOKIE_BYTES), addresses)
     # etcd reads its certificate and key for each connection. In one file they always belong together.
     contents = identity.authority.encode(), (identity.certificate + identity.key).encode()
-    for each in (directory, authority.parent):
+    for each in (directory, ca_file.parent):
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
-    for file, content in zip((authority, host), contents, strict=True):
+    for file, content in zip((ca_file, host), contents, strict=True):
         write_atomically(file, content)
     write_atomically(stamp, _compute_stamp(cookie, addresses, contents))
 
 
 def _compute_stamp(cookie: bytes, addresses: Iterable[str], contents: Iterable[bytes]) -> bytes:
-    """Return a digest of the files and of what they were made from. It also shows that a power cut has torn one."""
+    """Return a digest of the files and their inputs. It also reveals a file that a power cut has torn."""
     return hashlib.sha256(repr((cookie, sorted(addresses), *contents)).encode()).hexdigest().encode()

@@ -13,18 +13,18 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.adapters.keeper.admission import Admitter, describe_place, explain_refusal, invitation_key
-from quaestor_actors.adapters.keeper.hosts import Admitted, KeptEtcd
-from quaestor_actors.adapters.keeper.peer_port import KnownCluster, ask_members
+from quaestor_actors.adapters.keeper.admission import Admitter, build_invitation_key, build_membership, explain_refusal
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership
+from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
 from quaestor_actors.core.etcd.exposure import parse_url
 from quaestor_actors.core.etcd.founding import (
+    DataStatus,
     DiskState,
-    Host,
+    EtcdHost,
     HostReport,
-    Silence,
-    Standing,
+    NoReport,
+    build_founding_token,
     compute_member_id,
-    founding_token,
 )
 from quaestor_actors.core.etcd.membership import CannotJoinError, ListedMember
 from quaestor_actors.core.etcd.upkeep import UpkeepRules
@@ -32,119 +32,131 @@ from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Delete, KeyValue, Put, StoreDeniedError, StoreError
 
 if TYPE_CHECKING:
-    from quaestor_actors.adapters.etcd.members import EtcdMembers
+    from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 
-PREFIX: Final = "quaestor/etcd/hosts/"
-"""The number of a member follows. The value has the URL of each host that its configuration names, by address."""
-ANSWER_S: Final = 1.0
-_PAIR: Final = 2
+HOSTS_KEY_PREFIX: Final = "quaestor/etcd/hosts/"
+"""The prefix of one key per member id. Its value has the URLs of that member's configured hosts."""
+RESPONSE_TIMEOUT_S: Final = 1.0
+_TWO_MEMBERS: Final = 2
 
 
 class ClusterHosts:
     """Implements `OtherHosts` for a cluster."""
 
     def __init__(
-        self, kept: KeptEtcd, spec: StoreSpec, rules: UpkeepRules, *, environ: Mapping[str, str], has_cookie: bool
+        self,
+        local_etcd: LocalEtcd,
+        spec: StoreSpec,
+        rules: UpkeepRules,
+        *,
+        environ: Mapping[str, str],
+        has_cookie: bool,
     ) -> None:
-        """Connect to nothing yet.
+        """Store the settings, without connecting yet.
 
         Args:
-            kept: the member on this host.
+            local_etcd: the member on this host.
             spec: has the certificates and the user for etcd's clients.
             rules: the limits of all members.
             environ: may have the user and the password.
             has_cookie: whether the certificates come from the cookie.
         """
-        self._kept, self._spec, self._rules, self._environ, self._has_cookie = kept, spec, rules, environ, has_cookie
-        self._stores: dict[tuple[str, int], EtcdMembers] = {}
+        self._local_etcd, self._spec, self._rules, self._environ, self._has_cookie = (
+            local_etcd,
+            spec,
+            rules,
+            environ,
+            has_cookie,
+        )
+        self._clients_by_endpoint: dict[tuple[str, int], EtcdAdminClient] = {}
 
-    async def report(self, host: Host) -> HostReport | Silence:
-        """Return what a host has, or why it does not say so."""
-        known = await ask_members(host.url, self._kept.tls)
-        if not isinstance(known, KnownCluster):
-            return Silence.LOST if known is Silence.FOREIGN and not self._has_cookie else known
-        own, files = self._kept.files.state(), self._kept.files
+    async def fetch_report(self, host: EtcdHost) -> HostReport | NoReport:
+        """Return the state of a host's etcd, or the reason why the host does not answer."""
+        known = await fetch_members(host.url, self._local_etcd.tls)
+        if not isinstance(known, EtcdClusterView):
+            return NoReport.LOST if known is NoReport.FOREIGN and not self._has_cookie else known
+        own, files = self._local_etcd.files.read_state(), self._local_etcd.files
         if own.ticket:
-            self._note_place(known, host, own.ticket)
-        certain, named = await self._ask_server(known, host)
+            self._record_own_membership(known, host, own.ticket)
+        certain, named = await self._fetch_members_and_hosts(known, host)
 
         def is_copied(member: ListedMember) -> bool:
-            return member.member_id == own.member_id and self._kept.is_of_other_host(member)
+            return member.member_id == own.member_id and self._local_etcd.belongs_to_other_host(member)
 
         has_served = any(each.client_urls for each in known.members)
-        founder = compute_member_id(self._kept.this.url, founding_token(own.founders))
+        founder = compute_member_id(self._local_etcd.this_host.url, build_founding_token(own.founders))
         return HostReport(
             disk=DiskState(
-                standing=Standing.MEMBER if has_served else Standing.FOUNDING,
+                status=DataStatus.MEMBER if has_served else DataStatus.FOUNDING,
                 founders=own.founders if any(each.member_id == founder for each in known.members) else {},
                 cluster_id=known.cluster_id,
             ),
             hosts=frozenset(named),
             members=None if certain is None else frozenset(m.member_id for m in certain if not is_copied(m)),
-            invited=frozenset(filter(None, [files.invited.get(self._invitation_key(host))])),
-            knows_asker=files.was_listed,
+            invited_tickets=frozenset(filter(None, [files.invitations.get(self._build_invitation_key(host))])),
+            lists_requester=files.was_listed_as_member,
         )
 
-    def _note_place(self, known: KnownCluster, host: Host, ticket: str) -> None:
-        """Note that this host is a member, or was added with etcdctl, whatever the configurations of the others say."""
-        if (own := known.find(self._kept.this.url)) is None:
+    def _record_own_membership(self, known: EtcdClusterView, host: EtcdHost, ticket: str) -> None:
+        """Record that this host is a member, or was added with etcdctl, whatever the others have configured."""
+        if (own := known.find_member(self._local_etcd.this_host.url)) is None:
             return
-        self._kept.files.note_listed()
+        self._local_etcd.files.record_listed_as_member()
         # Two members have no majority without this one. The other one has every write, so the place is safe to take.
-        if len(known.members) == _PAIR and not own.name:
-            self._kept.files.invite(self._invitation_key(host), ticket)
+        if len(known.members) == _TWO_MEMBERS and not own.name:
+            self._local_etcd.files.record_invitation(self._build_invitation_key(host), ticket)
 
-    async def _ask_server(
-        self, known: KnownCluster, host: Host
+    async def _fetch_members_and_hosts(
+        self, known: EtcdClusterView, host: EtcdHost
     ) -> tuple[Sequence[ListedMember] | None, Mapping[str, str]]:
-        """Return the members that a majority knows, None if the server has none; and the hosts that its host names."""
-        addresses = {each.url: each.address for each in self._kept.hosts}
+        """Return a server's members (None if it has no majority) and the hosts in its host's configuration."""
+        addresses = {each.url: each.address for each in self._local_etcd.hosts}
         # Without a key, such as that of an earlier version, the members stand for the list.
         named = {addresses.get(each.host.url, each.name): each.host.url for each in known.members}
-        server = known.find(host.url)
-        if server is None or (store := self._store_of(server)) is None:
+        server = known.find_member(host.url)
+        if server is None or (store := self._get_client(server)) is None:
             return None, named
         try:
-            entries = (await store.get(PREFIX + server.member_id)).entries
-            return await store.members(is_certain=False), _decode(entries[0]) if entries else named
+            entries = (await store.get(HOSTS_KEY_PREFIX + server.member_id)).entries
+            return await store.list_members(is_linearizable=False), _decode_host_urls(entries[0]) if entries else named
         except StoreDeniedError:
             # etcd checks the user only when a majority has confirmed the read.
             return known.members, named
         except StoreError:
             return None, named
 
-    async def admit(self, host: Host, ticket: str) -> Admitted | None:
-        """Make this host a member, through the etcd of another one; None: that does not answer.
+    async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
+        """Add this host as a member through another host's etcd; return None if that does not answer.
 
         Raises:
             CannotJoinError: it refuses.
         """
-        this, known = self._kept.this, await ask_members(host.url, self._kept.tls)
-        server = known.find(host.url) if isinstance(known, KnownCluster) else None
-        if not isinstance(known, KnownCluster) or server is None or (store := self._store_of(server)) is None:
+        this, known = self._local_etcd.this_host, await fetch_members(host.url, self._local_etcd.tls)
+        server = known.find_member(host.url) if isinstance(known, EtcdClusterView) else None
+        if not isinstance(known, EtcdClusterView) or server is None or (store := self._get_client(server)) is None:
             return None
-        urls = list((await self._ask_server(known, host))[1].values())
-        if this.url not in urls and self._kept.files.was_listed:
+        urls = list((await self._fetch_members_and_hosts(known, host))[1].values())
+        if this.url not in urls and self._local_etcd.files.was_listed_as_member:
             urls = [this.url, *(each.host.url for each in known.members)]
         try:
-            return await Admitter(host, store, self._kept, self).admit(this, ticket, urls)
+            return await Admitter(host, store, self._local_etcd, self).admit(this, ticket, urls)
         except StoreDeniedError as error:
-            own = known.find(this.url)
+            own = known.find_member(this.url)
             if own is not None and not own.name:
-                return describe_place(known.members, this)
+                return build_membership(known.members, this)
             remove = "" if own is None else f"etcdctl member remove {own.member_id}, then "
             remedy = f"as etcd's user root, run: {remove}etcdctl member add {this.address} --peer-urls={this.url}"
             raise CannotJoinError(f"{explain_refusal(host, error)}; {remedy}") from error
         except (StoreError, CannotJoinError) as error:
             raise CannotJoinError(explain_refusal(host, error)) from error
 
-    async def defragment(self, host: Host, *, is_quiet: bool) -> bool | None:
-        """Defragment the file of a host if it needs that; return whether it has room then, None if it does not say."""
-        from quaestor_actors.adapters.keeper.care import defragment  # noqa: PLC0415 - as in `_store_of`
+    async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
+        """Defragment a host's database if needed; return whether it then has free space, or None if unknown."""
+        from quaestor_actors.adapters.keeper.maintenance import defragment  # noqa: PLC0415 - as in `_get_client`
 
-        known = await ask_members(host.url, self._kept.tls)
-        server = known.find(host.url) if isinstance(known, KnownCluster) else None
-        if server is None or (store := self._store_of(server)) is None:
+        known = await fetch_members(host.url, self._local_etcd.tls)
+        server = known.find_member(host.url) if isinstance(known, EtcdClusterView) else None
+        if server is None or (store := self._get_client(server)) is None:
             return None
         try:
             return await defragment(store, self._rules, is_quiet=is_quiet)
@@ -152,18 +164,20 @@ class ClusterHosts:
             logging.getLogger("etcd").info("cannot defragment the etcd of %s: %s", host.address, error)
             return None
 
-    async def announce(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
-        """Write which hosts this one names, and delete the keys of members that have left. See `OtherHosts`."""
-        if (store := self._store_of(own)) is None:
+    async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
+        """Publish this host's list of hosts, and delete the keys of members that have left. See `OtherHosts`."""
+        if (store := self._get_client(own)) is None:
             return ()
-        found = {entry.key.removeprefix(PREFIX): entry for entry in (await store.range(PREFIX)).entries}
+        found = {
+            entry.key.removeprefix(HOSTS_KEY_PREFIX): entry for entry in (await store.range(HOSTS_KEY_PREFIX)).entries
+        }
         gone = found.keys() - {each.member_id for each in members}
-        changes: list[Put | Delete] = [Delete(key=PREFIX + each) for each in gone]
-        value, known = json.dumps(dict(self._kept.hosts), sort_keys=True), found.get(own.member_id)
+        changes: list[Put | Delete] = [Delete(key=HOSTS_KEY_PREFIX + each) for each in gone]
+        value, known = json.dumps(dict(self._local_etcd.hosts), sort_keys=True), found.get(own.member_id)
         is_current = known is not None and known.value == value
         # A member that has never had others needs no key.
-        if not is_current and (found or len(members) > 1 or self._kept.others):
-            changes.append(Put(key=PREFIX + own.member_id, value=value))
+        if not is_current and (found or len(members) > 1 or self._local_etcd.other_hosts):
+            changes.append(Put(key=HOSTS_KEY_PREFIX + own.member_id, value=value))
         if changes:
             await store.transact(changes)
         revision = known.mod_revision if known is not None and is_current else inf
@@ -171,29 +185,31 @@ class ClusterHosts:
 
     async def close(self) -> None:
         """Close all connections."""
-        for store in self._stores.values():
+        for store in self._clients_by_endpoint.values():
             await store.close()
 
-    def _invitation_key(self, server: Host) -> str:
-        return invitation_key(self._kept.this, server, self._kept.this)
+    def _build_invitation_key(self, server: EtcdHost) -> str:
+        return build_invitation_key(self._local_etcd.this_host, server, self._local_etcd.this_host)
 
-    def _store_of(self, member: ListedMember) -> EtcdMembers | None:
-        """Return the way to a member for clients; None: it has never served."""
+    def _get_client(self, member: ListedMember) -> EtcdAdminClient | None:
+        """Return the cached or a new client for a member; None if the member has never served."""
         url = next(filter(None, map(parse_url, member.client_urls)), None)
         if url is None:
             return None
         # Imported only where it is needed, because gRPC would delay the start of a single etcd.
-        from quaestor_actors.adapters.etcd.members import EtcdMembers  # noqa: PLC0415
+        from quaestor_actors.adapters.etcd.members import EtcdAdminClient  # noqa: PLC0415
 
         endpoint = url.host, url.port
-        if endpoint not in self._stores:
+        if endpoint not in self._clients_by_endpoint:
             spec = replace(self._spec, endpoints=(endpoint,))
             log = logging.getLogger("keeper.etcd")
-            self._stores[endpoint] = EtcdMembers(spec, environ=self._environ, log=log, response_timeout_s=ANSWER_S)
-        return self._stores[endpoint]
+            self._clients_by_endpoint[endpoint] = EtcdAdminClient(
+                spec, environ=self._environ, log=log, response_timeout_s=RESPONSE_TIMEOUT_S
+            )
+        return self._clients_by_endpoint[endpoint]
 
 
-def _decode(entry: KeyValue) -> dict[str, str]:
+def _decode_host_urls(entry: KeyValue) -> dict[str, str]:
     try:
         return {str(address): str(url) for address, url in json.loads(entry.value).items()}
     except (ValueError, AttributeError):

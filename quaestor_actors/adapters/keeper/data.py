@@ -9,14 +9,14 @@ from itertools import count
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.first_start import has_lost_log, undo_unfinished_start
-from quaestor_actors.adapters.etcd.wal import has_had_leader, has_log, identity_in
+from quaestor_actors.adapters.etcd.wal import has_had_leader, has_log, read_data_owner
 from quaestor_actors.adapters.machine.file_access import access_as
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.etcd.flags import STARTED_FILE
-from quaestor_actors.core.etcd.founding import DiskState, Standing
+from quaestor_actors.core.etcd.founding import DataStatus, DiskState
 
 TICKET_BYTES = 16
-_ENDING = "until the next start"
+_UNTIL_NEXT_START = "until the next start"
 
 
 class EtcdFiles:
@@ -25,173 +25,179 @@ class EtcdFiles:
     def __init__(
         self, directory: Path, *, data: Path, etcd: Path, log: Path | None = None, owner: tuple[int, int] | None = None
     ) -> None:
-        """Take the paths, which need not exist yet.
+        """Store the paths, which need not exist yet.
 
         Args:
-            directory: has all others.
+            directory: contains all the other paths.
             data: has etcd's data, and the records that must vanish with it.
             etcd: etcd's `--data-dir`.
             log: etcd's `--wal-dir`; None: it has none.
             owner: the user and the group that etcd runs as; None: those of this process.
         """
-        self.directory, self.etcd, self.own_log = directory, etcd, log
-        self.alone = directory / "alone"
-        """With this file an operator says that the other hosts have lost their data for good."""
-        self._data, self._owner = data, owner
-        self._log = log or etcd / "member" / "wal"
-        self._database = etcd / "member" / "snap" / "db"
-        self._ticket = data / "ticket"
-        self._founders = data / "founders.json"
-        self._invited = data / "invited.json"
-        self._damaged = data / "damaged"
-        self._crashes = data / "crashes"
-        self._plain = data / "plain-port"
-        self._listed = data / "listed"
-        self._waits = directory / "waits"
-        self._started = directory / STARTED_FILE
+        self.directory, self.etcd, self.wal_directory = directory, etcd, log
+        self.alone_file = directory / "alone"
+        """The file with which an operator declares that the other hosts have lost their data for good."""
+        self._data_directory, self._owner = data, owner
+        self._log_directory = log or etcd / "member" / "wal"
+        self._database_file = etcd / "member" / "snap" / "db"
+        self._ticket_file = data / "ticket"
+        self._founders_file = data / "founders.json"
+        self._invitations_file = data / "invited.json"
+        self._damaged_file = data / "damaged"
+        self._crashes_file = data / "crashes"
+        self._plain_port_file = data / "plain-port"
+        self._listed_file = data / "listed"
+        self._wait_reason_file = directory / "waits"
+        self._started_file = directory / STARTED_FILE
 
-    def prepare(self) -> None:
-        """Make the directory fit for a start. Call this only while no etcd runs in it."""
+    def prepare_for_start(self) -> None:
+        """Prepare the directory for a start of etcd. Call this only while no etcd runs in it."""
         with access_as(self._owner):
-            if self._database.exists():
-                undo_unfinished_start(self.etcd, self.own_log)
-        self.create()
+            if self._database_file.exists():
+                undo_unfinished_start(self.etcd, self.wal_directory)
+        self.create_directories()
 
-    def create(self) -> None:
-        """Create the directories, for their owner alone, and a ticket if there is no data."""
+    def create_directories(self) -> None:
+        """Create the directories, accessible only to their owner, and a ticket if there is no data."""
         with access_as(self._owner):
-            for each in (self.directory, self._data):
+            for each in (self.directory, self._data_directory):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not has_log(self._log) and not self._ticket.exists():
-                write_atomically(self._ticket, os.urandom(TICKET_BYTES).hex(), is_synced=True)
+            if not has_log(self._log_directory) and not self._ticket_file.exists():
+                write_atomically(self._ticket_file, os.urandom(TICKET_BYTES).hex(), is_synced=True)
 
     @property
-    def has_database_alone(self) -> bool:
+    def has_database_without_log(self) -> bool:
         """Whether etcd's database is left without its log. A new member must not begin with it."""
         with access_as(self._owner):
-            return has_lost_log(self.etcd, self.own_log)
+            return has_lost_log(self.etcd, self.wal_directory)
 
-    def state(self) -> DiskState:
-        """Return what this host has."""
-        founders = json.loads(self._read(self._founders) or "{}")
+    def read_state(self) -> DiskState:
+        """Return the state of this host's etcd data on disk."""
+        founders = json.loads(self._read_file(self._founders_file) or "{}")
         with access_as(self._owner):
-            if not has_log(self._log):
-                return DiskState(standing=Standing.EMPTY, ticket=self._read(self._ticket), founders=founders)
-            identity = identity_in(self._log)
+            if not has_log(self._log_directory):
+                return DiskState(status=DataStatus.EMPTY, ticket=self._read_file(self._ticket_file), founders=founders)
+            identity = read_data_owner(self._log_directory)
             return DiskState(
-                standing=Standing.MEMBER if has_had_leader(self._log) else Standing.FOUNDING,
+                status=DataStatus.MEMBER if has_had_leader(self._log_directory) else DataStatus.FOUNDING,
                 founders=founders,
                 member_id="" if identity is None else identity.member_id,
                 cluster_id="" if identity is None else identity.cluster_id,
-                is_last=self.alone.exists(),
-                directory=str(self._data.absolute()),
+                is_sole_survivor=self.alone_file.exists(),
+                directory=str(self._data_directory.absolute()),
             )
 
-    def note_founders(self, founders: Mapping[str, str]) -> None:
-        """Note with which hosts this one founds a cluster."""
-        self._write(self._founders, json.dumps(dict(founders), sort_keys=True))
+    def record_founders(self, founders: Mapping[str, str]) -> None:
+        """Record the hosts with which this host founds an etcd cluster."""
+        self._write_or_remove(self._founders_file, json.dumps(dict(founders), sort_keys=True))
 
     @property
-    def invited(self) -> dict[str, str]:
-        """The tickets for which this host has had members added, each by a key that names the member."""
-        found: dict[str, str] = json.loads(self._read(self._invited) or "{}")
+    def invitations(self) -> dict[str, str]:
+        """The tickets of the members that this host has added, each under a key that names the member."""
+        found: dict[str, str] = json.loads(self._read_file(self._invitations_file) or "{}")
         return found
 
-    def invite(self, key: str, ticket: str) -> None:
-        """Note that a member is about to be added, and for which ticket."""
-        self._write(self._invited, json.dumps(self.invited | {key: ticket}))
+    def record_invitation(self, key: str, ticket: str) -> None:
+        """Record that a member is about to be added, and for which ticket."""
+        self._write_or_remove(self._invitations_file, json.dumps(self.invitations | {key: ticket}))
 
     @property
-    def was_listed(self) -> bool:
+    def was_listed_as_member(self) -> bool:
         """Whether this host, without data, has found itself among the members of etcd. It keeps that place."""
-        return bool(self._read(self._listed))
+        return bool(self._read_file(self._listed_file))
 
-    def note_listed(self) -> None:
-        """Note that this host is among the members of etcd."""
-        self._write(self._listed, "yes")
+    def record_listed_as_member(self) -> None:
+        """Record that this host is among the members of etcd."""
+        self._write_or_remove(self._listed_file, "yes")
 
     @property
     def is_damaged(self) -> bool:
-        """Whether the data is not that of the other hosts."""
+        """Whether this host's data was found to differ from that of the other hosts."""
         with access_as(self._owner):
-            return self._damaged.exists()
+            return self._damaged_file.exists()
 
-    def note_damage(self) -> None:
-        """Note that the data is not that of the other hosts."""
-        self._write(self._damaged, "yes")
+    def record_damage(self) -> None:
+        """Record that this host's data differs from that of the other hosts."""
+        self._write_or_remove(self._damaged_file, "yes")
 
     @property
     def has_plain_port(self) -> bool:
         """Whether etcd listens for the others without TLS, because it is not yet secured."""
-        return bool(self._read(self._plain))
+        return bool(self._read_file(self._plain_port_file))
 
-    def note_plain_port(self, *, is_ending: bool) -> None:
-        """Note that etcd listens without TLS: from its next start on, or only until then."""
-        self._write(self._plain, _ENDING if is_ending else "yes")
+    def record_plain_port(self, *, is_ending: bool) -> None:
+        """Record that etcd listens without TLS: from its next start on, or only until then."""
+        self._write_or_remove(self._plain_port_file, _UNTIL_NEXT_START if is_ending else "yes")
 
     def count_crashes(self, *, has_crashed: bool) -> int:
-        """Note how etcd's last run has ended, and return how many runs in a row have crashed with this data."""
-        marks = self._read(self._crashes) + "." if has_crashed else ""
-        self._write(self._crashes, marks)
-        return len(marks)
+        """Record whether etcd's last run crashed, and return the number of crashes in a row with this data."""
+        crash_dots = self._read_file(self._crashes_file) + "." if has_crashed else ""
+        self._write_or_remove(self._crashes_file, crash_dots)
+        return len(crash_dots)
 
-    def note_start(self, *, is_alone: bool) -> None:
-        """Note that etcd starts now. If it drops the other members, it may be killed before that: `alone` stays."""
+    def record_start(self, *, is_alone: bool) -> None:
+        """Record that etcd starts now. The file `alone_file` stays: etcd may be killed before it drops the others."""
         start = str(os.getpid())
-        self._write(self.alone, start if is_alone else "")
-        if self._read(self._plain) == _ENDING:
-            self._write(self._plain, "")
-        self.waits = ""
-        self._write(self._started, start)
+        self._write_or_remove(self.alone_file, start if is_alone else "")
+        if self._read_file(self._plain_port_file) == _UNTIL_NEXT_START:
+            self._write_or_remove(self._plain_port_file, "")
+        self.wait_reason = ""
+        self._write_or_remove(self._started_file, start)
 
     @property
     def has_started_alone(self) -> bool:
-        """Whether the last start has acted on the file `alone`, which is still there."""
-        return self._read(self.alone) == self.last_start != ""
+        """Whether the last start has acted on the file `alone_file`, which is still there."""
+        return self._read_file(self.alone_file) == self.last_start_id != ""
 
-    def note_serving(self) -> None:
-        """Note that etcd serves. Its ticket must be of no use if the data is lost, and `alone` has had its effect."""
-        self._write(self._ticket, "")
+    def record_serving(self) -> None:
+        """Record that etcd serves.
+
+        The ticket is removed, because it must be useless if the data is lost. So is the file `alone_file`, once it has
+        had its effect.
+        """
+        self._write_or_remove(self._ticket_file, "")
         if self.has_started_alone:
-            self._write(self.alone, "")
-        self.waits = ""
+            self._write_or_remove(self.alone_file, "")
+        self.wait_reason = ""
 
     @property
-    def last_start(self) -> str:
+    def last_start_id(self) -> str:
         """A text that differs after each start of etcd."""
-        return self._read(self._started)
+        return self._read_file(self._started_file)
 
-    def move_aside(self) -> Path:
-        """Rename the data, and return its new place."""
+    def move_data_aside(self) -> Path:
+        """Rename the data directory so that etcd starts without it, and return its new path."""
         with access_as(self._owner):
             # The log goes first, because with a log alone the host would pass for a member.
-            for each in (path for path in (self.own_log, self._data) if path is not None and path.exists()):
+            for each in (
+                path for path in (self.wal_directory, self._data_directory) if path is not None and path.exists()
+            ):
                 aside = next(path for number in count(1) if not (path := Path(f"{each}.unused-{number}")).exists())
                 each.rename(aside)
-        self.create()
+        self.create_directories()
         return aside.absolute()
 
     @property
-    def waits(self) -> str:
-        """Why the etcd does not start yet; empty: it does, or has."""
-        return self._read(self._waits)
+    def wait_reason(self) -> str:
+        """The reason why etcd does not start yet; empty if it is starting or has started."""
+        return self._read_file(self._wait_reason_file)
 
-    @waits.setter
-    def waits(self, reason: str) -> None:
-        self._write(self._waits, reason)
+    @wait_reason.setter
+    def wait_reason(self, reason: str) -> None:
+        self._write_or_remove(self._wait_reason_file, reason)
 
-    def _read(self, file: Path) -> str:
-        """Return the content of a file; empty: there is none."""
+    def _read_file(self, file: Path) -> str:
+        """Return the content of a file, or an empty string if it cannot be read."""
         try:
             with access_as(self._owner):
                 return file.read_text(encoding="utf-8")
         except OSError:
             return ""
 
-    def _write(self, file: Path, text: str) -> None:
-        """Give a file another content; empty: remove it."""
+    def _write_or_remove(self, file: Path, text: str) -> None:
+        """Write a text to a file, or remove the file if the text is empty."""
         with access_as(self._owner):
             if not text:
                 file.unlink(missing_ok=True)
-            elif text != self._read(file):
-                write_atomically(file, text, is_synced=file.parent == self._data)
+            elif text != self._read_file(file):
+                write_atomically(file, text, is_synced=file.parent == self._data_directory)

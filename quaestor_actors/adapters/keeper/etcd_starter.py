@@ -13,69 +13,75 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.program import choose_etcd
-from quaestor_actors.adapters.keeper.cluster_etcd import read_kept_etcd, read_rules
+from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
-from quaestor_actors.adapters.keeper.hosts import KeptEtcd
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.program import execute_etcd
-from quaestor_actors.adapters.keeper.start import CheckVersion, Start, prepare_start
-from quaestor_actors.adapters.members.etcd_start import StartOptions, take_options
+from quaestor_actors.adapters.keeper.start import CheckVersion, EtcdStartPlan, prepare_start
+from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, pop_start_options
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.core.etcd.choice import EtcdProgram
 from quaestor_actors.core.etcd.exposure import parse_url
-from quaestor_actors.core.etcd.faults import Version
 from quaestor_actors.core.etcd.flags import (
-    chooses_own_start,
-    flag_of,
-    flags_of,
+    convert_variable_to_flag,
     has_cookie_tls,
-    without_careful_arguments,
+    has_initial_state_override,
+    parse_flags,
+    strip_workaround_arguments,
 )
+from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.spec import StoreSpec
 
 
 def main(program: str, arguments: list[str]) -> None:
-    """Find the others, and replace this process by etcd.
+    """Find the other hosts, and replace this process by etcd.
 
     Args:
         program: the path of etcd in the configuration.
-        arguments: those of the configuration.
+        arguments: etcd's arguments in the configuration.
     """
-    options = take_options(os.environ)
+    options = pop_start_options(os.environ)
     logging.basicConfig(format="quaestor: %(message)s", level=logging.WARNING)
-    variables = {flag: value for name, value in os.environ.items() if (flag := flag_of(name)) is not None}
-    flags = variables | flags_of(arguments)
+    variables = {
+        flag: value for name, value in os.environ.items() if (flag := convert_variable_to_flag(name)) is not None
+    }
+    flags = variables | parse_flags(arguments)
     owner = options.account
     if owner is not None:
         os.setgroups(owner.groups)
-    kept = read_kept_etcd(flags, directory=Path.cwd(), owner=None if owner is None else (owner.uid, owner.gid))
-    kept.files.prepare()
+    kept = parse_local_etcd(flags, directory=Path.cwd(), owner=None if owner is None else (owner.uid, owner.gid))
+    kept.files.prepare_for_start()
     spec = _prepare_client(kept, flags, options)
 
-    def choose(joins: Version) -> EtcdProgram:
+    def choose_program(joins: Version) -> EtcdProgram:
         named = None if options.is_program_found else program
         search_path = os.environ.get("PATH", os.defpath)
-        return choose_etcd(kept.files.etcd, search_path=search_path, named=named, joins=joins, log=kept.files.own_log)
+        return choose_etcd(
+            kept.files.etcd, search_path=search_path, named=named, joins=joins, log=kept.files.wal_directory
+        )
 
-    start = Start((), checks=False)
-    if not chooses_own_start(arguments):
-        # To choose runs programs, and writes into the data directory. Only etcd's own user may do that.
-        start = asyncio.run(_prepare(kept, flags, spec, choose if owner is None else lambda _: None))
+    start = EtcdStartPlan((), checks_corruption=False)
+    if not has_initial_state_override(arguments):
+        # Choosing a program runs programs, and writes into the data directory. Only etcd's own user may do that.
+        start = asyncio.run(_prepare_etcd_start(kept, flags, spec, choose_program if owner is None else lambda _: None))
     if kept.files.has_plain_port:
         arguments.append(f"--listen-peer-urls={flags['listen-peer-urls'].replace('https:', 'http:')}")
     if owner is not None:
         os.environ.update(options.variables)
         os.setresgid(owner.gid, owner.gid, owner.gid)
         os.setresuid(owner.uid, owner.uid, owner.uid)
-    chosen = choose(start.joins)
-    # The configuration has those for `program`, which need not be the chosen one.
-    command = [*without_careful_arguments(arguments), *start.arguments]
-    execute_etcd(chosen.path, chosen.version, command, os.environ, checks=start.checks, is_attended=False)
+    chosen = choose_program(start.cluster_version)
+    # The configuration's arguments are for `program`, which need not be the chosen one.
+    command = [*strip_workaround_arguments(arguments), *start.arguments]
+    execute_etcd(
+        chosen.path, chosen.version, command, os.environ, checks_corruption=start.checks_corruption, is_attended=False
+    )
 
 
-def _prepare_client(kept: KeptEtcd, flags: Mapping[str, str], options: StartOptions) -> StoreSpec:
+def _prepare_client(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStartOptions) -> StoreSpec:
     """Return how the cluster connects to its etcd. Its certificates may have been lost with the data."""
-    cluster = store_file.read(Path(options.directory)) if options.directory else None
+    cluster = store_file.read_stores(Path(options.directory)) if options.directory else None
     if has_cookie_tls(flags) and cluster is not None:
         # Imported only where it is needed, as it delays the start.
         from quaestor_actors.adapters.keeper.certificates import write_certificates  # noqa: PLC0415
@@ -87,13 +93,15 @@ def _prepare_client(kept: KeptEtcd, flags: Mapping[str, str], options: StartOpti
     return cluster.stores[0]
 
 
-async def _prepare(kept: KeptEtcd, flags: Mapping[str, str], spec: StoreSpec, check_version: CheckVersion) -> Start:
+async def _prepare_etcd_start(
+    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, check_version: CheckVersion
+) -> EtcdStartPlan:
     url = parse_url(flags["listen-peer-urls"].partition(",")[0])
-    if kept.others and url is not None:
-        from quaestor_actors.adapters.keeper.waiting_port import answer_at  # noqa: PLC0415 - as above
+    if kept.other_hosts and url is not None:
+        from quaestor_actors.adapters.keeper.waiting_port import serve_host_report  # noqa: PLC0415 - as above
 
-        answer_at(url, kept)
-    others = ClusterHosts(kept, spec, read_rules(flags), environ=os.environ, has_cookie=has_cookie_tls(flags))
+        serve_host_report(url, kept)
+    others = ClusterHosts(kept, spec, parse_upkeep_rules(flags), environ=os.environ, has_cookie=has_cookie_tls(flags))
     try:
         return await prepare_start(kept, others, check_version=check_version)
     finally:

@@ -1,4 +1,4 @@
-"""An etcd that quaestor keeps on one host or several, and the way from its keeper to the other hosts."""
+"""This host's member of an etcd that quaestor manages, and the keeper's interface to the other hosts."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from typing import NamedTuple, Protocol
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.peer_port import PeerTls
-from quaestor_actors.core.etcd.founding import Host, HostReport, Silence
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, NoReport
 from quaestor_actors.core.etcd.membership import ListedMember
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeptEtcd:
+class LocalEtcd:
     """The member of an etcd on this host."""
 
-    this: Host
-    hosts: tuple[Host, ...]
-    """All, with this one."""
+    this_host: EtcdHost
+    hosts: tuple[EtcdHost, ...]
+    """All hosts of the etcd, including this one."""
     files: EtcdFiles
     tls: PeerTls
 
@@ -29,58 +29,61 @@ class KeptEtcd:
         return frozenset(each.address for each in self.hosts)
 
     @property
-    def others(self) -> tuple[Host, ...]:
+    def other_hosts(self) -> tuple[EtcdHost, ...]:
         """The other hosts."""
-        return tuple(each for each in self.hosts if each.address != self.this.address)
+        return tuple(each for each in self.hosts if each.address != self.this_host.address)
 
-    def locate(self, member: ListedMember) -> Host:
-        """Return the host of a member: one of the list, or else as the member names itself."""
+    def find_host(self, member: ListedMember) -> EtcdHost:
+        """Return the configured host of a member, or else the host as the member names itself."""
         listed = (each for each in self.hosts if member.is_at(each.url))
-        return next(listed, member.host if member.name else Host(member.peer_urls[0], member.peer_urls[0]))
+        return next(listed, member.host if member.name else EtcdHost(member.peer_urls[0], member.peer_urls[0]))
 
-    def is_of_other_host(self, member: ListedMember) -> bool:
+    def belongs_to_other_host(self, member: ListedMember) -> bool:
         """Return whether a member is at the address of another host. If this host has its data, that is a copy."""
-        return member.is_at(*(each.url for each in self.others))
+        return member.is_at(*(each.url for each in self.other_hosts))
 
 
-class Admitted(NamedTuple):
-    """The place of a new member."""
+class NewMembership(NamedTuple):
+    """What a newly admitted member needs to start: the initial cluster and its id."""
 
-    cluster: str
+    initial_cluster: str
     """All members, as `name=url,...`."""
     member_id: str
 
 
 class OtherHosts(Protocol):
-    """Groups ask each other's peers daemons. Clusters ask each other's etcds, because they have no further port."""
+    """The keeper's client for the other hosts.
 
-    async def report(self, host: Host) -> HostReport | Silence:
-        """Return what a host has, or why it does not say so."""
+    Groups ask each other's peers daemons. Clusters ask each other's etcds, because they have no further port.
+    """
 
-    async def admit(self, host: Host, ticket: str) -> Admitted | None:
-        """Have a host make this one a member; None: it does not answer.
+    async def fetch_report(self, host: EtcdHost) -> HostReport | NoReport:
+        """Return the state of a host's etcd, or the reason why the host does not answer."""
+
+    async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
+        """Ask a host to add this host as a member; return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
         """
 
-    async def defragment(self, host: Host, *, is_quiet: bool) -> bool | None:
-        """Have a host defragment its file if it needs to; return whether it has room then, None if it does not say."""
+    async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
+        """Have a host defragment if needed; return whether it then has free space, or None if unknown."""
 
-    async def announce(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
-        """Let the others know which hosts this one names, and return the members that are known to have done so later.
+    async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
+        """Publish this host's list of hosts, and return the members known to have published theirs later.
 
         Raises:
             StoreError: that has failed.
         """
 
 
-async def ask_hosts(others: OtherHosts, hosts: Iterable[Host]) -> dict[str, HostReport | Silence]:
+async def fetch_host_reports(others: OtherHosts, hosts: Iterable[EtcdHost]) -> dict[str, HostReport | NoReport]:
     """Return the report of each host by its address."""
     asked = {host.address: host for host in hosts}
-    return dict(zip(asked, await asyncio.gather(*map(others.report, asked.values())), strict=True))
+    return dict(zip(asked, await asyncio.gather(*map(others.fetch_report, asked.values())), strict=True))
 
 
-def is_serving(report: HostReport | Silence) -> bool:
+def is_serving(report: HostReport | NoReport) -> bool:
     """Return whether a host answers, and its etcd has a majority."""
     return isinstance(report, HostReport) and report.members is not None

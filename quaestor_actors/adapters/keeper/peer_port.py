@@ -12,29 +12,29 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from quaestor_actors.core.etcd.damage import Digest
-from quaestor_actors.core.etcd.faults import Version, numbers
-from quaestor_actors.core.etcd.founding import HostReport, Silence, from_document
+from quaestor_actors.core.etcd.damage import DataDigest
+from quaestor_actors.core.etcd.founding import HostReport, NoReport, from_document
+from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 from quaestor_actors.core.etcd.membership import ListedMember
 
 if TYPE_CHECKING:
     import ssl
 
-ANSWER_S: Final = 2.0
-"""The deadline of each step of an answer."""
+RESPONSE_TIMEOUT_S: Final = 2.0
+"""The timeout of each socket operation of a request."""
 MEMBERS_PATH: Final = "/members"
-_MAX_BYTES: Final = 1_000_000
+_MAX_RESPONSE_BYTES: Final = 1_000_000
 
 
 class PeerTls(NamedTuple):
-    """The files with which the servers of an etcd know each other; None: there is no such file."""
+    """The TLS files with which the servers of an etcd authenticate each other; None: no such file."""
 
     authority: str | None
     certificate: str | None
     key: str | None
 
     def build_context(self, *, is_server: bool) -> ssl.SSLContext:
-        """Return the settings for one side of a connection. Names are not compared: etcd does that when it joins.
+        """Return the TLS context for one side. Host names are not checked: etcd does that when it joins.
 
         Raises:
             OSError: a file cannot be used.
@@ -52,46 +52,50 @@ class PeerTls(NamedTuple):
         return context
 
 
-class KnownCluster(NamedTuple):
-    """A cluster as one of its servers knows it, which may be behind."""
+class EtcdClusterView(NamedTuple):
+    """An etcd cluster as one of its servers knows it, which may be out of date."""
 
     cluster_id: str
     members: tuple[ListedMember, ...]
 
-    def find(self, url: str) -> ListedMember | None:
+    def find_member(self, url: str) -> ListedMember | None:
         """Return the member with a URL; None: there is none."""
         return next((each for each in self.members if each.is_at(url)), None)
 
 
-async def ask_members(url: str, tls: PeerTls) -> KnownCluster | HostReport | Silence:
+async def fetch_members(url: str, tls: PeerTls) -> EtcdClusterView | HostReport | NoReport:
     """Return the cluster of a server. While a cluster's etcd waits for its start, its keeper answers with a report."""
-    answer = await asyncio.to_thread(_get, url, MEMBERS_PATH, tls)
-    if isinstance(answer, Silence):
+    answer = await asyncio.to_thread(_get_json, url, MEMBERS_PATH, tls)
+    if isinstance(answer, NoReport):
         return answer
     found, cluster_id = answer
     try:
-        return from_document(found) if isinstance(found, dict) else KnownCluster(cluster_id, tuple(map(_listed, found)))
+        return (
+            from_document(found)
+            if isinstance(found, dict)
+            else EtcdClusterView(cluster_id, tuple(map(_parse_member, found)))
+        )
     except (ValueError, LookupError, TypeError):
-        return Silence.LOST
+        return NoReport.LOST
 
 
-async def ask_version(url: str, tls: PeerTls) -> Version:
-    """Return the version of a server's cluster, which is that of its oldest member; empty: it does not tell."""
-    match await asyncio.to_thread(_get, url, "/version", tls):
+async def fetch_version(url: str, tls: PeerTls) -> Version:
+    """Return the version of a server's cluster, which is that of its oldest member; empty if unknown."""
+    match await asyncio.to_thread(_get_json, url, "/version", tls):
         case {"etcdcluster": str() as version}, _:
-            return numbers(version)
+            return parse_version(version)
     return ()
 
 
-async def ask_digest(url: str, tls: PeerTls, revision: int) -> Digest | None:
+async def fetch_digest(url: str, tls: PeerTls, revision: int) -> DataDigest | None:
     """Return the digest of a server's data; None: it does not answer, or does not have the revision."""
-    match await asyncio.to_thread(_get, url, "/members/hashkv", tls, json.dumps({"revision": revision})):
+    match await asyncio.to_thread(_get_json, url, "/members/hashkv", tls, json.dumps({"revision": revision})):
         case {"hash": int() as digest, "compact_revision": int() as compacted}, _:
             return digest, compacted
     return None
 
 
-def _get(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Any, str] | Silence:
+def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Any, str] | NoReport:
     """Return the JSON value of an answer, and the cluster that its header names."""
     import ssl  # noqa: PLC0415 - as above
     from http.client import HTTPConnection, HTTPException, HTTPSConnection  # noqa: PLC0415
@@ -99,20 +103,20 @@ def _get(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[An
     parts = urlsplit(url)
     try:
         with closing(
-            HTTPSConnection(parts.netloc, timeout=ANSWER_S, context=tls.build_context(is_server=False))
+            HTTPSConnection(parts.netloc, timeout=RESPONSE_TIMEOUT_S, context=tls.build_context(is_server=False))
             if parts.scheme == "https"
-            else HTTPConnection(parts.netloc, timeout=ANSWER_S)
+            else HTTPConnection(parts.netloc, timeout=RESPONSE_TIMEOUT_S)
         ) as connection:
             connection.request("GET", path, body=body)
             answer = connection.getresponse()
-            return json.loads(answer.read(_MAX_BYTES)), answer.headers["X-Etcd-Cluster-ID"] or ""
+            return json.loads(answer.read(_MAX_RESPONSE_BYTES)), answer.headers["X-Etcd-Cluster-ID"] or ""
     except ssl.SSLCertVerificationError:
-        return Silence.FOREIGN
+        return NoReport.FOREIGN
     except (OSError, HTTPException, ValueError):
-        return Silence.LOST
+        return NoReport.LOST
 
 
-def _listed(member: Mapping[str, Any]) -> ListedMember:
+def _parse_member(member: Mapping[str, Any]) -> ListedMember:
     return ListedMember(
         member_id=f"{member['id']:x}",
         name=member.get("name", ""),

@@ -7,20 +7,26 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NoReturn
 
 from quaestor_actors.adapters.etcd.sockets import remove_dead_sockets
-from quaestor_actors.core.etcd.faults import Version, careful_arguments
-from quaestor_actors.core.etcd.flags import flag_of, flags_of
+from quaestor_actors.core.etcd.flags import convert_variable_to_flag, parse_flags
+from quaestor_actors.core.etcd.known_bugs import Version, list_workaround_arguments
 from quaestor_actors.core.etcd.upkeep import SNAPSHOT_ENTRIES
 
-SETTINGS: Final = {"ETCD_SNAPSHOT_COUNT": str(SNAPSHOT_ENTRIES), "ETCD_LOGGER": "zap"}
-"""These are variables, because an etcd does not start with an argument that it does not know, and only mentions an
-unknown variable in its log. 3.4 has another form of the log by default."""
-CHECKS: Final = {"ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true", "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1h"}
-"""etcd looks for damaged data at its start, and each hour."""
-NEW_CHECKS: Final = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
-"""The same from 3.6 on, which does not start if it gets both."""
-NEW_SINCE: Final = (3, 6)
-DIRECT: Final = {"NO_PROXY": "*"}
-"""etcd would connect to the other hosts through the proxy in HTTPS_PROXY, which is meant for the internet."""
+DEFAULT_VARIABLES: Final = {"ETCD_SNAPSHOT_COUNT": str(SNAPSHOT_ENTRIES), "ETCD_LOGGER": "zap"}
+"""The settings of every etcd, as environment variables.
+
+An etcd does not start with an argument that it does not know, but only logs an unknown variable. 3.4 has another log
+format by default.
+"""
+CORRUPTION_CHECKS_BEFORE_3_6: Final = {
+    "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true",
+    "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1h",
+}
+"""The variables that make etcd check for damaged data at its start, and each hour."""
+CORRUPTION_CHECKS_SINCE_3_6: Final = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
+"""The variables for the corruption checks from 3.6 on, which does not start if it gets both sets."""
+ETCD_3_6: Final = (3, 6)
+NO_PROXY_VARIABLES: Final = {"NO_PROXY": "*"}
+"""The variables that keep etcd from reaching other hosts through HTTPS_PROXY, meant for the internet."""
 
 
 def execute_etcd(
@@ -29,7 +35,7 @@ def execute_etcd(
     arguments: Sequence[str],
     environment: Mapping[str, str],
     *,
-    checks: bool,
+    checks_corruption: bool,
     is_attended: bool,
 ) -> NoReturn:
     """Replace this process by etcd.
@@ -38,18 +44,24 @@ def execute_etcd(
         program: the path of etcd.
         version: its version.
         arguments: they take precedence over the settings here.
-        environment: it does, too.
-        checks: whether etcd compares its data with that of others. If they differ at its start, it ends.
-        is_attended: see `careful_arguments`.
+        environment: its variables take precedence, too.
+        checks_corruption: whether etcd compares its data with that of others. If they differ at its start, it ends.
+        is_attended: see `list_workaround_arguments`.
     """
-    given = flags_of(arguments).keys() | set(filter(None, map(flag_of, environment)))
+    given = parse_flags(arguments).keys() | set(filter(None, map(convert_variable_to_flag, environment)))
     has_own_checks = any("corrupt-check" in flag for flag in given)
-    settings = SETTINGS | ((NEW_CHECKS if version >= NEW_SINCE else CHECKS) if checks and not has_own_checks else {})
+    settings = DEFAULT_VARIABLES | (
+        (CORRUPTION_CHECKS_SINCE_3_6 if version >= ETCD_3_6 else CORRUPTION_CHECKS_BEFORE_3_6)
+        if checks_corruption and not has_own_checks
+        else {}
+    )
     # etcd refuses a variable beside the argument for the same flag.
-    variables = {name: value for name, value in settings.items() if flag_of(name) not in given}
+    variables = {name: value for name, value in settings.items() if convert_variable_to_flag(name) not in given}
     careful = (
-        word for word in careful_arguments(version, is_attended=is_attended) if given.isdisjoint(flags_of([word]))
+        word
+        for word in list_workaround_arguments(version, is_attended=is_attended)
+        if given.isdisjoint(parse_flags([word]))
     )
     command = [program, *arguments, *careful]
     remove_dead_sockets(command)
-    os.execve(program, command, {**environment, **variables, **DIRECT})  # noqa: S606 - it needs no shell
+    os.execve(program, command, {**environment, **variables, **NO_PROXY_VARIABLES})  # noqa: S606 - it needs no shell

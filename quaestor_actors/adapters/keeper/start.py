@@ -9,43 +9,43 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from quaestor_actors.adapters.etcd.first_start import LOST_LOG
-from quaestor_actors.adapters.keeper.hosts import Admitted, KeptEtcd, OtherHosts, ask_hosts
-from quaestor_actors.adapters.keeper.peer_port import ask_version
+from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership, OtherHosts, fetch_host_reports
+from quaestor_actors.adapters.keeper.peer_port import fetch_version
 from quaestor_actors.core.etcd.choice import NoEtcdError
-from quaestor_actors.core.etcd.faults import Version
-from quaestor_actors.core.etcd.founding import HostReport, Step, founding_token, next_step
+from quaestor_actors.core.etcd.founding import HostReport, StartupAction, build_founding_token, decide_startup
+from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.etcd.last_run import parse_last_run
 from quaestor_actors.core.etcd.membership import CannotJoinError
 from quaestor_actors.errors import OperationError
 
-PAUSE_S: Final = 0.2
-ALONE: Final = ("--force-new-cluster",)
-STARTS: Final = "starts etcd"
-LAST_BYTES: Final = 500_000
-_OUTPUT: Final = Path("/proc/self/fd/2")
+RETRY_DELAY_S: Final = 0.2
+FORCE_NEW_CLUSTER_ARGUMENTS: Final = ("--force-new-cluster",)
+START_MESSAGE: Final = "starts etcd"
+OUTPUT_TAIL_BYTES: Final = 500_000
+_STDERR_PATH: Final = Path("/proc/self/fd/2")
 
 CheckVersion = Callable[[Version], object]
-"""Raises `NoEtcdError` if no etcd of this machine may join a cluster of a version."""
+"""A function that raises `NoEtcdError` if no etcd of this machine may join a cluster of a version."""
 
 
-class Start(NamedTuple):
-    """How etcd starts."""
+class EtcdStartPlan(NamedTuple):
+    """The arguments and options with which etcd is about to start."""
 
     arguments: tuple[str, ...]
-    """Those that depend on the other hosts."""
-    joins: Version = ()
-    """The version of the cluster that it joins; empty: it joins none."""
-    checks: bool = True
-    """Whether it compares its data with that of the others. If they differ at its start, it ends."""
+    """The arguments of etcd that depend on the other hosts."""
+    cluster_version: Version = ()
+    """The version of the cluster that etcd joins; empty: it joins none."""
+    checks_corruption: bool = True
+    """Whether etcd compares its data with that of the others. If they differ at its start, it exits."""
 
 
-async def prepare_start(kept: KeptEtcd, others: OtherHosts, *, check_version: CheckVersion) -> Start:
-    """Wait until etcd can start, and return how. The output of this process must be that of etcd's previous start.
+async def prepare_start(local_etcd: LocalEtcd, others: OtherHosts, *, check_version: CheckVersion) -> EtcdStartPlan:
+    """Wait until etcd can start, and return the plan. Stderr must hold the output of its previous start.
 
     Args:
-        kept: the member.
-        others: the way to the other hosts.
+        local_etcd: this host's member.
+        others: the client for the other hosts.
         check_version: is called before this host becomes a member: one that cannot start may cost the majority.
 
     Raises:
@@ -53,103 +53,114 @@ async def prepare_start(kept: KeptEtcd, others: OtherHosts, *, check_version: Ch
         OSError: the data directory cannot be written.
     """
     last = parse_last_run(_read_last_output())
-    is_damaged = last.is_damaged(kept.files.count_crashes(has_crashed=last.has_crashed))
+    is_damaged = last.is_damaged(local_etcd.files.count_crashes(has_crashed=last.has_crashed))
     # The data is moved aside only while the others serve without it.
-    is_void = is_damaged or kept.files.is_damaged or last.is_outvoted(len(kept.hosts))
-    if kept.files.has_database_alone:
-        if not kept.others:
-            raise OperationError(f"{LOST_LOG}; {_advise_restore(kept)}")
-        say(f"starts as a new member, because its log is gone; its previous data is in {kept.files.move_aside()}")
+    is_void = is_damaged or local_etcd.files.is_damaged or last.is_outvoted(len(local_etcd.hosts))
+    if local_etcd.files.has_database_without_log:
+        if not local_etcd.other_hosts:
+            raise OperationError(f"{LOST_LOG_REASON}; {_format_restore_advice(local_etcd)}")
+        log_to_etcd_output(
+            "starts as a new member, because its log is gone; "
+            f"its previous data is in {local_etcd.files.move_data_aside()}"
+        )
         is_void = False
-    start = await _find_way_in(kept, others, check_version, is_void=is_void)
-    kept.files.note_start(is_alone=start.arguments == ALONE)
-    if is_damaged and not kept.others:
-        kept.files.waits = f"etcd crashes at its start, probably because its data is damaged; {_advise_restore(kept)}"
-    say(STARTS)
-    # If the data of another member are the odd ones, a check would have this etcd end again.
-    return start._replace(checks=bool(kept.others) and not last.differing)
+    start = await _create_or_join_cluster(local_etcd, others, check_version, is_void=is_void)
+    local_etcd.files.record_start(is_alone=start.arguments == FORCE_NEW_CLUSTER_ARGUMENTS)
+    if is_damaged and not local_etcd.other_hosts:
+        local_etcd.files.wait_reason = (
+            f"etcd crashes at its start, probably because its data is damaged; {_format_restore_advice(local_etcd)}"
+        )
+    log_to_etcd_output(START_MESSAGE)
+    # If it is another member's data that differs, the check would make this etcd exit again.
+    return start._replace(checks_corruption=bool(local_etcd.other_hosts) and not last.differing_members)
 
 
-def _advise_restore(kept: KeptEtcd) -> str:
-    return f"move {kept.files.etcd.absolute() / 'member'} away, start etcd, and run `quaestor restore` with a backup"
+def _format_restore_advice(local_etcd: LocalEtcd) -> str:
+    return (
+        f"move {local_etcd.files.etcd.absolute() / 'member'} away, start etcd, and run `quaestor restore` with a backup"
+    )
 
 
-async def _find_way_in(kept: KeptEtcd, others: OtherHosts, check_version: CheckVersion, *, is_void: bool) -> Start:
-    files = kept.files
+async def _create_or_join_cluster(
+    local_etcd: LocalEtcd, others: OtherHosts, check_version: CheckVersion, *, is_void: bool
+) -> EtcdStartPlan:
+    files = local_etcd.files
     while True:
         # An operator may remove the data meanwhile.
-        files.create()
-        reports = await ask_hosts(others, kept.others)
-        own = replace(files.state(), is_void=is_void)
-        next_ = next_step(kept.this.address, own, kept.addresses, reports)
-        match next_.step:
-            case Step.GO_ON_ALONE:
-                say("continues without the other members, because an operator has declared their data lost")
-                return Start(ALONE)
-            case Step.GO_ON | Step.FOUND:
+        files.create_directories()
+        reports = await fetch_host_reports(others, local_etcd.other_hosts)
+        own = replace(files.read_state(), is_data_rejected=is_void)
+        next_ = decide_startup(local_etcd.this_host.address, own, local_etcd.addresses, reports)
+        match next_.action:
+            case StartupAction.CONTINUE_ALONE:
+                log_to_etcd_output(
+                    "continues without the other members, because an operator has declared their data lost"
+                )
+                return EtcdStartPlan(FORCE_NEW_CLUSTER_ARGUMENTS)
+            case StartupAction.CONTINUE | StartupAction.FOUND:
                 if next_.founders:
-                    files.note_founders(next_.founders)
-                everybody = ",".join(f"{each.address}={each.url}" for each in kept.hosts)
-                token = f"--initial-cluster-token={founding_token(next_.founders)}"
-                return Start((f"--initial-cluster={everybody}", "--initial-cluster-state=new", token))
-            case Step.AGREE:
-                files.note_founders(next_.founders)
-                await _wait(kept, "founds etcd together with the other hosts")
-            case Step.MOVE_ASIDE:
-                say(f"starts again as a new member; its previous data is in {files.move_aside()}")
+                    files.record_founders(next_.founders)
+                everybody = ",".join(f"{each.address}={each.url}" for each in local_etcd.hosts)
+                token = f"--initial-cluster-token={build_founding_token(next_.founders)}"
+                return EtcdStartPlan((f"--initial-cluster={everybody}", "--initial-cluster-state=new", token))
+            case StartupAction.RECORD_FOUNDERS:
+                files.record_founders(next_.founders)
+                await _report_and_wait(local_etcd, "founds etcd together with the other hosts")
+            case StartupAction.MOVE_ASIDE:
+                log_to_etcd_output(f"starts again as a new member; its previous data is in {files.move_data_aside()}")
                 is_void = False
-            case Step.WAIT:
-                await _wait(kept, next_.why)
-            case Step.ASK:
+            case StartupAction.WAIT:
+                await _report_and_wait(local_etcd, next_.wait_reason)
+            case StartupAction.ASK_TO_JOIN:
                 try:
-                    return await _join(kept, others, next_.asks, own.ticket, check_version)
+                    return await _join_cluster(local_etcd, others, next_.hosts_to_ask, own.ticket, check_version)
                 except (CannotJoinError, NoEtcdError) as error:
-                    await _wait(kept, str(error))
+                    await _report_and_wait(local_etcd, str(error))
 
 
-async def _join(
-    kept: KeptEtcd, others: OtherHosts, asks: Iterable[str], ticket: str, check_version: CheckVersion
-) -> Start:
-    """Have another host take this one in.
+async def _join_cluster(
+    local_etcd: LocalEtcd, others: OtherHosts, addresses_to_ask: Iterable[str], ticket: str, check_version: CheckVersion
+) -> EtcdStartPlan:
+    """Ask one of the other hosts to admit this host as a member.
 
     Raises:
-        CannotJoinError: none has.
+        CannotJoinError: no host has admitted it.
         NoEtcdError: no etcd of this machine may join them.
     """
-    for host in (each for each in kept.others if each.address in asks):
-        if version := await ask_version(host.url, kept.tls):
+    for host in (each for each in local_etcd.other_hosts if each.address in addresses_to_ask):
+        if version := await fetch_version(host.url, local_etcd.tls):
             check_version(version)
         if (admitted := await others.admit(host, ticket)) is not None:
-            await _check_known(kept, others, admitted)
-            kept.files.note_founders({})
-            arguments = f"--initial-cluster={admitted.cluster}", "--initial-cluster-state=existing"
-            return Start(arguments, joins=version or await ask_version(host.url, kept.tls))
+            await _require_all_know_member(local_etcd, others, admitted)
+            local_etcd.files.record_founders({})
+            arguments = f"--initial-cluster={admitted.initial_cluster}", "--initial-cluster-state=existing"
+            return EtcdStartPlan(arguments, cluster_version=version or await fetch_version(host.url, local_etcd.tls))
     raise CannotJoinError("no host answers")
 
 
-async def _check_known(kept: KeptEtcd, others: OtherHosts, admitted: Admitted) -> None:
-    """Check that all know the new member. One that is behind would give etcd the number of the previous one."""
-    for report in (await ask_hosts(others, kept.others)).values():
+async def _require_all_know_member(local_etcd: LocalEtcd, others: OtherHosts, admitted: NewMembership) -> None:
+    """Check that all hosts know the new member. One that lags would give etcd the previous member's id."""
+    for report in (await fetch_host_reports(others, local_etcd.other_hosts)).values():
         if isinstance(report, HostReport) and report.members is not None and admitted.member_id not in report.members:
             raise CannotJoinError("not all hosts know this one yet")
 
 
-async def _wait(kept: KeptEtcd, reason: str) -> None:
-    if kept.files.waits != reason:
-        say(reason)
-        kept.files.waits = reason
-    await asyncio.sleep(PAUSE_S)
+async def _report_and_wait(local_etcd: LocalEtcd, reason: str) -> None:
+    if local_etcd.files.wait_reason != reason:
+        log_to_etcd_output(reason)
+        local_etcd.files.wait_reason = reason
+    await asyncio.sleep(RETRY_DELAY_S)
 
 
 def _read_last_output() -> str:
     """Return the end of what etcd has written since its previous start."""
-    if not _OUTPUT.is_file():
+    if not _STDERR_PATH.is_file():
         return ""
-    with _OUTPUT.open("rb") as stream:
-        stream.seek(max(0, _OUTPUT.stat().st_size - LAST_BYTES))
-        return stream.read().decode(errors="replace").rpartition(f"quaestor: {STARTS}")[2]
+    with _STDERR_PATH.open("rb") as stream:
+        stream.seek(max(0, _STDERR_PATH.stat().st_size - OUTPUT_TAIL_BYTES))
+        return stream.read().decode(errors="replace").rpartition(f"quaestor: {START_MESSAGE}")[2]
 
 
-def say(text: str) -> None:
+def log_to_etcd_output(text: str) -> None:
     """Write a line to etcd's output."""
     sys.stderr.write(f"quaestor: {text}\n")

@@ -10,28 +10,28 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from typing import Any
 
-from quaestor_actors.adapters.keeper.hosts import KeptEtcd
-from quaestor_actors.adapters.keeper.peer_port import ANSWER_S, MEMBERS_PATH
-from quaestor_actors.core.etcd.exposure import Url
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd
+from quaestor_actors.adapters.keeper.peer_port import MEMBERS_PATH, RESPONSE_TIMEOUT_S
+from quaestor_actors.core.etcd.exposure import EtcdUrl
 from quaestor_actors.core.etcd.founding import HostReport, to_document
 
-MOST_CONNECTIONS = 32
+MAX_CONNECTIONS = 32
 
 
-def answer_at(url: Url, kept: KeptEtcd) -> None:
-    """Listen, and report what this host has. That ends when this process becomes etcd.
+def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
+    """Serve this host's report at a URL from background threads, until this process is replaced by etcd.
 
     Raises:
         OSError: the port or a certificate cannot be used.
     """
-    context = kept.tls.build_context(is_server=True) if url.use_tls else None
+    context = local_etcd.tls.build_context(is_server=True) if url.use_tls else None
     family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
     listener = socket.create_server((url.host, url.port), family=family)
-    turns = threading.Semaphore(MOST_CONNECTIONS)
+    connection_slots = threading.Semaphore(MAX_CONNECTIONS)
 
-    class Handler(BaseHTTPRequestHandler):
+    class HostReportHandler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            report = HostReport(disk=kept.files.state(), hosts=kept.addresses)
+            report = HostReport(disk=local_etcd.files.read_state(), hosts=local_etcd.addresses)
             body = json.dumps(to_document(report)).encode() if self.path == MEMBERS_PATH else b""
             # The etcds of other hosts ask here, too. They try again after this status, and would end after some others.
             self.send_response(HTTPStatus.SERVICE_UNAVAILABLE)
@@ -41,16 +41,16 @@ def answer_at(url: Url, kept: KeptEtcd) -> None:
         def log_message(self, *_arguments: Any, **_names: Any) -> None:
             """Log nothing: each etcd asks ten times a second."""
 
-    def answer(connection: socket.socket, address: Any) -> None:
+    def handle_connection(connection: socket.socket, address: Any) -> None:
         # The other side reports a failed connection.
         with suppress(OSError), connection:
-            connection.settimeout(ANSWER_S)
+            connection.settimeout(RESPONSE_TIMEOUT_S)
             with connection if context is None else context.wrap_socket(connection, server_side=True) as stream:
-                Handler(stream, address, None)  # type: ignore[arg-type]  # it does not use its server
-        turns.release()
+                HostReportHandler(stream, address, None)  # type: ignore[arg-type]  # it does not use its server
+        connection_slots.release()
 
-    def accept() -> None:
-        while turns.acquire():
-            threading.Thread(target=answer, args=listener.accept(), daemon=True).start()
+    def accept_connections() -> None:
+        while connection_slots.acquire():
+            threading.Thread(target=handle_connection, args=listener.accept(), daemon=True).start()
 
-    threading.Thread(target=accept, daemon=True).start()
+    threading.Thread(target=accept_connections, daemon=True).start()

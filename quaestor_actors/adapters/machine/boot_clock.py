@@ -7,12 +7,12 @@ from functools import cache
 from pathlib import Path
 
 
-def boot_clock() -> float:
+def read_boot_clock() -> float:
     """Return the seconds since the machine was booted, including suspended time."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @cache
-def boot_id() -> str:
+def read_boot_id() -> str:
     """Return the identity of this boot. Pids, start times and monotonic times are valid for one boot only."""
     return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()

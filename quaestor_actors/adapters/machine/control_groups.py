@@ -1,4 +1,4 @@
-"""Finds the control group (cgroup v2) of a process as a folder, and reads and writes the files of groups."""
+"""Finds the control group (cgroup v2) of a process as a directory, and reads and writes the files of groups."""
 
 from __future__ import annotations
 
@@ -13,75 +13,77 @@ from quaestor_actors.core.member.limits import LAUNCHER_GROUP
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mount:
+class CgroupMount:
     """A place at which cgroup v2 is mounted."""
 
-    folder: Path
+    directory: Path
     group: PurePosixPath
-    """The group that the folder shows; in a container it need not be the root."""
+    """The cgroup at the root of the mount. In a container it need not be the root cgroup."""
     is_read_only: bool
 
 
-def mount_in(mountinfo: str) -> Mount | None:
-    """Return the mount of cgroup v2 in a process's list, see proc_pid_mountinfo(5); None: there is none."""
-    mounts: dict[str, Mount] = {}
+def parse_cgroup_mount(mountinfo: str) -> CgroupMount | None:
+    """Return the cgroup v2 mount in the text of proc_pid_mountinfo(5), or None if there is none."""
+    mounts: dict[str, CgroupMount] = {}
     for line in mountinfo.split("\n"):
         fields, _, kind = line.partition(" - ")
         if kind.startswith("cgroup2 "):
-            group, folder, options = (_unescaped(each) for each in fields.split(" ")[3:6])
-            # A later mount at the same folder hides the earlier one.
+            group, directory, options = (_unescape_octal(each) for each in fields.split(" ")[3:6])
+            # A later mount at the same directory hides the earlier one.
             is_read_only = "ro" in options.split(",")
-            mounts[folder] = Mount(folder=Path(folder), group=PurePosixPath(group), is_read_only=is_read_only)
+            mounts[directory] = CgroupMount(
+                directory=Path(directory), group=PurePosixPath(group), is_read_only=is_read_only
+            )
     return next(iter(mounts.values()), None)
 
 
-def _unescaped(field: str) -> str:
+def _unescape_octal(field: str) -> str:
     return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field)
 
 
-def mount_of(pid: int) -> Mount | None:
+def find_cgroup_mount(pid: int) -> CgroupMount | None:
     """Return the mount of cgroup v2 as a process sees it; None: there is none, or the process has ended."""
-    return mount_in(_of_process(pid, "mountinfo"))
+    return parse_cgroup_mount(_read_proc_file(pid, "mountinfo"))
 
 
 @functools.cache
-def _own_mount() -> Mount | None:
-    return mount_of(os.getpid())
+def _find_own_mount() -> CgroupMount | None:
+    return find_cgroup_mount(os.getpid())
 
 
-def _of_process(pid: int, name: str) -> str:
+def _read_proc_file(pid: int, name: str) -> str:
     try:
-        return os.fsdecode(proc_stat.read_whole(f"/proc/{pid}/{name}"))
+        return os.fsdecode(proc_stat.read_whole_file(f"/proc/{pid}/{name}"))
     except (FileNotFoundError, ProcessLookupError):
         return ""
 
 
-def _memberships(pid: int) -> dict[str, str]:
+def _read_groups_by_controller(pid: int) -> dict[str, str]:
     """Return the groups of a process by the controllers of their hierarchy; that of cgroup v2 has none."""
-    lines = (line.split(":", 2) for line in _of_process(pid, "cgroup").split("\n") if line)
+    lines = (line.split(":", 2) for line in _read_proc_file(pid, "cgroup").split("\n") if line)
     return {controllers: group for _, controllers, group in lines}
 
 
-def controllers_in_v1(pid: int) -> frozenset[str]:
+def list_v1_controllers(pid: int) -> frozenset[str]:
     """Return the controllers that are bound to cgroup v1, and so are missing in cgroup v2."""
-    return frozenset(name for controllers in _memberships(pid) for name in controllers.split(",") if name)
+    return frozenset(name for controllers in _read_groups_by_controller(pid) for name in controllers.split(",") if name)
 
 
-def group_of(pid: int) -> Path | None:
-    """Return the folder of a process's group; None: the process has ended, or no mount shows its group."""
-    mount, group = _own_mount(), PurePosixPath(_memberships(pid).get("", ""))
+def find_process_cgroup(pid: int) -> Path | None:
+    """Return the directory of a process's group; None: the process has ended, or no mount shows its group."""
+    mount, group = _find_own_mount(), PurePosixPath(_read_groups_by_controller(pid).get("", ""))
     if mount is None or not group.is_relative_to(mount.group) or ".." in group.parts:
         return None
-    return mount.folder / group.relative_to(mount.group)
+    return mount.directory / group.relative_to(mount.group)
 
 
-def home_of(pid: int) -> Path | None:
-    """Return the group in which a launcher or an actor makes groups: the one in which the launcher was started."""
-    group = group_of(pid)
+def find_base_cgroup(pid: int) -> Path | None:
+    """Return the cgroup under which a launcher or an actor creates groups: where the launcher started."""
+    group = find_process_cgroup(pid)
     return group.parent if group is not None and group.name == LAUNCHER_GROUP else group
 
 
-def words(file: Path) -> list[str]:
+def read_words(file: Path) -> list[str]:
     """Return the words in a file of a group; none if the group or the file's controller is gone."""
     try:
         return file.read_text(encoding="ascii").split()
@@ -89,7 +91,7 @@ def words(file: Path) -> list[str]:
         return []
 
 
-def write(file: Path, text: str) -> None:
+def write_control_file(file: Path, text: str) -> None:
     """Write to a file of a group, and never create one.
 
     Raises:

@@ -6,16 +6,16 @@ import select
 from collections.abc import Iterable
 
 
-class Descriptors:
+class DescriptorSet:
     """The descriptors that one actor watches."""
 
     def __init__(self) -> None:
-        """Begin without any."""
+        """Create an empty set."""
         self._epoll = select.epoll()
 
     @property
-    def to_watch(self) -> tuple[int, ...]:
-        """What to wait for: it is readable as soon as one of the descriptors is."""
+    def fds_to_watch(self) -> tuple[int, ...]:
+        """The one epoll descriptor to wait for. It is readable as soon as any descriptor of the set is."""
         return (self._epoll.fileno(),)
 
     def add(self, descriptor: int) -> None:
@@ -26,6 +26,6 @@ class Descriptors:
         """Stop watching a descriptor, before it is closed."""
         self._epoll.unregister(descriptor)
 
-    def ready(self, _found: Iterable[int]) -> list[int]:
-        """Return the descriptors that are readable, after the one in `to_watch` has become so."""
+    def list_readable(self, _found: Iterable[int]) -> list[int]:
+        """Return the descriptors that are readable, after the one in `fds_to_watch` has become so."""
         return [descriptor for descriptor, _ in self._epoll.poll(0)]

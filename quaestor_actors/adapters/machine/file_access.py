@@ -12,7 +12,7 @@ def access_as(owner: tuple[int, int] | None) -> Iterator[None]:
     """Open and create files as a user and a group in this block, and on this thread alone; see setfsuid(2).
 
     Args:
-        owner: their numbers; None: nothing changes.
+        owner: the uid and the gid; None: nothing changes.
     """
     if owner is None:
         yield

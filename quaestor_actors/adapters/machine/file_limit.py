@@ -6,30 +6,30 @@ import resource
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-ENOUGH = 65_536
+MAX_OPEN_FILES = 65_536
 
-_of_the_user: tuple[int, int] | None = None
-"""The limits before this process has raised its own; None: it has not."""
+_original_limits: tuple[int, int] | None = None
+"""The soft and hard limits before this process raised its own; None: it has not raised them."""
 
 
-def raise_limit() -> None:
+def raise_open_file_limit() -> None:
     """Let this process open more files, as far as the system permits."""
-    global _of_the_user  # noqa: PLW0603 - limits belong to the process, too
+    global _original_limits  # noqa: PLW0603 - limits belong to the process, too
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    highest = ENOUGH if hard == resource.RLIM_INFINITY else min(hard, ENOUGH)
+    highest = MAX_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, MAX_OPEN_FILES)
     if soft != resource.RLIM_INFINITY and soft < highest:
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
-        _of_the_user = soft, hard
+        _original_limits = soft, hard
 
 
 @contextmanager
-def limit_of_the_user() -> Iterator[None]:
-    """Have the limit of the user while a process starts: some programs look at every descriptor that they may have."""
-    if _of_the_user is None:
+def use_original_file_limit() -> Iterator[None]:
+    """Restore the user's limit while a process starts: some programs check every possible descriptor."""
+    if _original_limits is None:
         yield
         return
     own = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, _of_the_user)
+    resource.setrlimit(resource.RLIMIT_NOFILE, _original_limits)
     try:
         yield
     finally:

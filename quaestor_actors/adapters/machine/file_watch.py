@@ -1,4 +1,4 @@
-"""Notices changes of files once their content is at rest: editors write in several steps."""
+"""Detects changes of files once their content is stable, because editors write in several steps."""
 
 from __future__ import annotations
 
@@ -12,34 +12,35 @@ from pathlib import Path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-Signature = tuple[str, int, int, int, int, int] | None
-"""Of a file: its real folder, because a link may lead to the same file in another one; its inode, size and time; and
-its mode and owner, which decide whether a secret file is used.
+FileSignature = tuple[str, int, int, int, int, int] | None
+"""A file's real directory, inode, size, modification time, mode and owner; None for a missing file.
+
+A link may lead to the same file in another directory. The mode and the owner decide whether a secret file is used.
 """
-Match = tuple[str, int, int]
+GlobMatch = tuple[str, int, int]
 """The name, the inode and the time of the last change of a file. That time also follows `chmod`."""
 
-_signatures: dict[Path, Signature] = {}
-"""Of each file when it last answered."""
+_last_signatures: dict[Path, FileSignature] = {}
+"""The signature of each file from the last time that its file system answered."""
 
 
-class FileWatch:
-    """Compares files with their former state. The caller asks again and again, at its own pace.
+class FileChangeDetector:
+    """Detects changes of files by comparing them with their previous state. The caller polls it.
 
     A file that does not answer counts as unchanged.
     """
 
     def __init__(self, paths: Iterable[Path]) -> None:
-        """Take the files as they are now; missing ones may be created later."""
+        """Record the current state of the files; missing ones may be created later."""
         self._paths = tuple(paths)
         self._patterns: frozenset[str] = frozenset()
-        self._matches: dict[str, tuple[Match, ...]] = {}
-        """The files of each pattern when it last answered."""
-        self._known = self._last = self._signature()
-        self.is_at_rest = True
-        """The last two calls of `has_changed` have found the same state."""
+        self._matches_by_pattern: dict[str, tuple[GlobMatch, ...]] = {}
+        """The files that matched each pattern the last time that its file system answered."""
+        self._reported_state = self._last_state = self._read_state()
+        self.is_stable = True
+        """Whether the last two calls of `has_changed` found the same state."""
 
-    def follow(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
+    def watch_patterns(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
         """Watch the files of these patterns, too, and no longer those of earlier patterns.
 
         Args:
@@ -48,43 +49,45 @@ class FileWatch:
         """
         if (patterns := frozenset(patterns)) != self._patterns:
             self._patterns = patterns
-            own, found = self._known[0], self._signature()[1]
-            self._known = own, frozenset(each for each in found if each[-1] < read_at_ns)
+            own, found = self._reported_state[0], self._read_state()[1]
+            self._reported_state = own, frozenset(each for each in found if each[-1] < read_at_ns)
 
     def forget_changes(self) -> None:
         """Report only changes from now on. Call this before you read the files."""
-        self._known = self._last = self._signature()
+        self._reported_state = self._last_state = self._read_state()
 
     def count_as_changed(self) -> None:
         """Report the files once, as if they had just been created."""
-        self._known = (), frozenset()
+        self._reported_state = (), frozenset()
 
     def has_changed(self) -> bool:
         """Return True once after a change, as soon as two calls in a row find the same state."""
-        before, self._last = self._last, self._signature()
-        self.is_at_rest = self._last == before
-        if not self.is_at_rest or self._last == self._known:
+        before, self._last_state = self._last_state, self._read_state()
+        self.is_stable = self._last_state == before
+        if not self.is_stable or self._last_state == self._reported_state:
             return False
-        self._known = self._last
+        self._reported_state = self._last_state
         return True
 
-    def _signature(self) -> tuple[tuple[Signature, ...], frozenset[Match]]:
+    def _read_state(self) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
         try:
             # There may be hundreds, and they are checked every second.
-            return bounded.read("the configuration", self._check_each, self._patterns)
+            return bounded.read_with_timeout("the configuration", self._stat_all_files, self._patterns)
         except UnresponsiveError:
-            return self._check_each(self._patterns)
+            return self._stat_all_files(self._patterns)
 
-    def _check_each(self, patterns: frozenset[str]) -> tuple[tuple[Signature, ...], frozenset[Match]]:
-        matches = {pattern: self._matches.get(pattern, ()) for pattern in patterns}
+    def _stat_all_files(self, patterns: frozenset[str]) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
+        matches = {pattern: self._matches_by_pattern.get(pattern, ()) for pattern in patterns}
         for pattern in patterns:
             with suppress(UnresponsiveError):
-                matches[pattern] = bounded.read(paths.name_pattern(pattern), _find_matches, pattern)
-        self._matches = matches
-        return tuple(map(signature_of, self._paths)), frozenset(chain.from_iterable(matches.values()))
+                matches[pattern] = bounded.read_with_timeout(
+                    paths.describe_glob_subject(pattern), _find_matches, pattern
+                )
+        self._matches_by_pattern = matches
+        return tuple(map(read_file_signature, self._paths)), frozenset(chain.from_iterable(matches.values()))
 
 
-def _find_matches(pattern: str) -> tuple[Match, ...]:
+def _find_matches(pattern: str) -> tuple[GlobMatch, ...]:
     matches = []
     for name in glob.iglob(pattern):  # noqa: PTH207 - absolute patterns
         # Reading it will report the reason.
@@ -94,17 +97,17 @@ def _find_matches(pattern: str) -> tuple[Match, ...]:
     return tuple(matches)
 
 
-def signature_of(path: Path) -> Signature:
+def read_file_signature(path: Path) -> FileSignature:
     """Return the signature of a file, which differs after each change; None: it is missing, or inaccessible.
 
     While the file does not answer, that is its last signature. So a certificate that is in use stays in use.
     """
     with suppress(UnresponsiveError):
-        _signatures[path] = bounded.read(path, _read_signature, path)
-    return _signatures.get(path)
+        _last_signatures[path] = bounded.read_with_timeout(path, _read_signature, path)
+    return _last_signatures.get(path)
 
 
-def _read_signature(path: Path) -> Signature:
+def _read_signature(path: Path) -> FileSignature:
     try:
         found = path.stat()
     except OSError:

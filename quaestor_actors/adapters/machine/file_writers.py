@@ -18,64 +18,76 @@ from pathlib import Path
 from quaestor_actors.adapters.machine import inotify
 from quaestor_actors.util import bounded, mounts, paths
 
-_ENDS_OF_WRITING = inotify.CLOSE_WRITE | inotify.DELETE | inotify.MOVED_FROM | inotify.MOVED_TO
+_WRITE_END_EVENTS = inotify.CLOSE_WRITE | inotify.DELETE | inotify.MOVED_FROM | inotify.MOVED_TO
 
 
-class FileWriters:
-    """The writers of some files. A file that is missing or does not answer has none."""
+class FileWriteDetector:
+    """Detects whether files are open for writing. A file that is missing or does not answer is not."""
 
     def __init__(self) -> None:
         """Watch no directory yet."""
         self._inotify: inotify.Inotify | None = None
-        self._watches: dict[str, int] = {}
-        """By the real path of their directory."""
-        self._unclosed: set[tuple[int, str]] = set()
+        self._watches_by_directory: dict[str, int] = {}
+        """The inotify watch of each directory, by its real path."""
+        self._unclosed_files: set[tuple[int, str]] = set()
         """The watch and the name of each file that was written, and not closed since."""
 
-    def follow(self, files: Iterable[str]) -> None:
+    def watch_files(self, files: Iterable[str]) -> None:
         """Watch the directories of these files from now on, and no others. The files need not exist."""
         self._inotify = self._inotify or inotify.Inotify()
         directories = set()
         for file in files:
             with suppress(OSError):
-                directories.add(str(Path(paths.real(file)).parent))
-        mask = inotify.MODIFY | _ENDS_OF_WRITING | inotify.EXCL_UNLINK
+                directories.add(str(Path(paths.resolve_symlinks(file)).parent))
+        mask = inotify.MODIFY | _WRITE_END_EVENTS | inotify.EXCL_UNLINK
         added = {each: self._inotify.add_watch(Path(each), mask) for each in directories}
-        for number in {*self._watches.values()} - {*added.values()}:
+        for number in {*self._watches_by_directory.values()} - {*added.values()}:
             self._inotify.remove_watch(number)
-        self._watches = {each: number for each, number in added.items() if number is not None}
+        self._watches_by_directory = {each: number for each, number in added.items() if number is not None}
 
     def read_events(self) -> None:
-        """Take in what has happened in the directories. Call it now and then, because the kernel's queue is limited."""
+        """Process the pending inotify events. Call this regularly, because the kernel's queue is limited."""
         for number, what, name in () if self._inotify is None else self._inotify.read_events():
             if what & inotify.MODIFY:
-                self._unclosed.add((number, name))
-            elif what & _ENDS_OF_WRITING:
-                self._unclosed.discard((number, name))
+                self._unclosed_files.add((number, name))
+            elif what & _WRITE_END_EVENTS:
+                self._unclosed_files.discard((number, name))
             else:
                 # The watch has ended, or events were lost.
-                self._unclosed = {each for each in self._unclosed if what & inotify.IGNORED and each[0] != number}
+                self._unclosed_files = {
+                    each for each in self._unclosed_files if what & inotify.IGNORED and each[0] != number
+                }
 
-    def is_open(self, file: str) -> bool:
+    def is_open_for_writing(self, file: str) -> bool:
         """Return whether a process is known to have a file open for writing."""
         try:
-            if not mounts.is_remote(Path(file)) and (is_open := bounded.read(file, _try_lease, file)) is not None:
-                return is_open
-            real = Path(paths.real(file))
+            if (
+                not mounts.is_remote(Path(file))
+                and (has_writer := bounded.read_with_timeout(file, _try_lease, file)) is not None
+            ):
+                return has_writer
+            real = Path(paths.resolve_symlinks(file))
         except OSError:
             return False
         self.read_events()
-        return (self._watches.get(str(real.parent)), real.name) in self._unclosed
+        return (self._watches_by_directory.get(str(real.parent)), real.name) in self._unclosed_files
 
-    def find_unfinished(self, contents: Mapping[str, bytes]) -> str | None:
+    def find_file_being_written(self, contents: Mapping[str, bytes]) -> str | None:
         """Return a file that is open for writing, or no longer has the content that was read; None: there is none."""
-        return next((file for file, content in contents.items() if self.is_open(file) or _differs(file, content)), None)
+        return next(
+            (
+                file
+                for file, content in contents.items()
+                if self.is_open_for_writing(file) or _has_other_content(file, content)
+            ),
+            None,
+        )
 
     def close(self) -> None:
         """Watch no directory any more."""
         if self._inotify is not None:
             self._inotify.close()
-        self._inotify, self._watches, self._unclosed = None, {}, set()
+        self._inotify, self._watches_by_directory, self._unclosed_files = None, {}, set()
 
 
 def _try_lease(file: str) -> bool | None:
@@ -97,9 +109,9 @@ def _try_lease(file: str) -> bool | None:
         os.close(descriptor)
 
 
-def _differs(file: str, content: bytes) -> bool:
+def _has_other_content(file: str, content: bytes) -> bool:
     try:
-        return bounded.read(file, paths.read_regular, file) != content
+        return bounded.read_with_timeout(file, paths.read_regular, file) != content
     except OSError:
         # The reading has used a copy, or the watch reports that the file is gone.
         return False

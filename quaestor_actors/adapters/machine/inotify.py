@@ -17,26 +17,26 @@ CREATE, DELETE, DELETE_SELF, MOVE_SELF = 0x100, 0x200, 0x400, 0x800
 Q_OVERFLOW, IGNORED = 0x4000, 0x8000
 EXCL_UNLINK, ONESHOT = 0x4000000, 0x80000000
 
-_EVENT = struct.Struct("iIII")
+_EVENT_HEADER = struct.Struct("iIII")
 _BUFFER_BYTES = 65536
 
 
 class Inotify:
-    """Any number of watches, with one queue of events."""
+    """An inotify instance: any number of watches that share one queue of events."""
 
     def __init__(self) -> None:
         """Begin without watches."""
         self._libc = ctypes.CDLL(None, use_errno=True)
         found = self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         self.fd: int | None = found if found >= 0 else None
-        """Readable when there are events; None: the system has no instance left for this user."""
+        """The descriptor, readable when there are events; None: this user has no inotify instance left."""
 
     def add_watch(self, path: Path, mask: int) -> int | None:
-        """Return the number of a watch; None: it is impossible. A file that is watched already keeps its number."""
+        """Watch a path and return the watch's number, or None on failure. A watched file keeps its number."""
         if self.fd is None:
             return None
         try:
-            number = bounded.write(path, self._add_watch, path, mask)
+            number = bounded.write_with_timeout(path, self._add_watch, path, mask)
         except UnresponsiveError:
             return None
         return number if number >= 0 else None
@@ -57,8 +57,8 @@ class Inotify:
             while data := os.read(self.fd, _BUFFER_BYTES):
                 at = 0
                 while at < len(data):
-                    number, mask, _, name_bytes = _EVENT.unpack_from(data, at)
-                    at += _EVENT.size + name_bytes
+                    number, mask, _, name_bytes = _EVENT_HEADER.unpack_from(data, at)
+                    at += _EVENT_HEADER.size + name_bytes
                     yield number, mask, os.fsdecode(data[at - name_bytes : at].rstrip(b"\0"))
 
     def close(self) -> None:

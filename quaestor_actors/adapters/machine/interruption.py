@@ -1,4 +1,4 @@
-"""Lets a command end in order when it gets SIGTERM."""
+"""Lets a command shut down cleanly when it gets SIGTERM."""
 
 from __future__ import annotations
 

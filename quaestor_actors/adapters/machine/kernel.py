@@ -21,10 +21,15 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
 
 OLDEST_LINUX = "5.4"
-"""The first with waitid(2) for a pidfd. The calls count, not the number: distributions bring them to older kernels."""
-NEEDS = f"quaestor needs Linux {OLDEST_LINUX} or later, and no filter of system calls (seccomp) that forbids it"
+"""The oldest supported Linux: the first with waitid(2) for a pidfd.
 
-_CALLS: dict[str, Callable[[], object]] = {
+The calls are tested, not the version, because distributions backport them to older kernels.
+"""
+REQUIREMENT_TEXT = (
+    f"quaestor needs Linux {OLDEST_LINUX} or later, and no filter of system calls (seccomp) that forbids it"
+)
+
+_REQUIRED_CALLS: dict[str, Callable[[], object]] = {
     # This comes first, so that a call that kills the child leaves no core file.
     "prlimit64": lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)),
     "pidfd_open": lambda: system_calls.pidfd_open(os.getpid()),
@@ -42,20 +47,20 @@ _CALLS: dict[str, Callable[[], object]] = {
     "close_range": lambda: os.closerange(1 << 20, (1 << 20) + 2),
     "inotify_init1": lambda: ctypes.CDLL(None).inotify_init1(0),
 }
-_OPTIONAL = frozenset({"close_range", "inotify_init1"})
-"""These may fail, but not kill."""
-_ALLOWED = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
-"""Errors of a call that the kernel has made: the first two are expected, the others are shortages of the moment."""
+_OPTIONAL_CALLS = frozenset({"close_range", "inotify_init1"})
+"""The system calls that may fail, as long as they do not kill the process."""
+_HARMLESS_ERRNOS = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
+"""The errors that show that a call is allowed: two expected ones, and temporary shortages."""
 
 
 def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
-    """Check the calls; `optional` names those whose errors the caller can bear.
+    """Check that the needed system calls are allowed; `optional` names those that may fail.
 
     Raises:
-        OperationError: one is refused.
+        OperationError: a call is refused.
     """
     if (refusal := find_refused_call(optional)) is not None:
-        raise OperationError(f"{refusal}: {NEEDS}")
+        raise OperationError(f"{refusal}: {REQUIREMENT_TEXT}")
 
 
 @cache
@@ -69,7 +74,7 @@ def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
         try:
             if (child := os.fork()) == 0:
                 try:
-                    _try_calls(writing, optional | _OPTIONAL)
+                    _try_calls(writing, optional | _OPTIONAL_CALLS)
                 finally:
                     os._exit(0)
         except OSError:
@@ -85,14 +90,14 @@ def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
 
 def _try_calls(pipe: int, optional: Container[str]) -> None:
     """Make each call. Whenever this process ends, the last line in the pipe says why; it is empty if all went well."""
-    for name, call in _CALLS.items():
+    for name, call in _REQUIRED_CALLS.items():
         os.write(pipe, f"kills a process that makes the system call {name}\n".encode())
         try:
             call()
         except (OSError, ValueError) as error:
             # `resource` raises ValueError for EPERM.
             number = getattr(error, "errno", errno.EPERM)
-            if number not in _ALLOWED and name not in optional:
+            if number not in _HARMLESS_ERRNOS and name not in optional:
                 os.write(pipe, f"refuses the system call {name} ({os.strerror(number)})\n".encode())
                 return
     os.write(pipe, b"\n")

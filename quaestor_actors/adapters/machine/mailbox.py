@@ -1,4 +1,4 @@
-"""The way from a background thread to its actor: a queue, and an eventfd that the actor watches.
+"""Passes items from a background thread to its actor: a queue, and an eventfd that the actor watches.
 
 Thespian's `send` loses messages when other threads call it. A file descriptor in the actor's ThespianWatch wakes the
 actor within microseconds.

@@ -10,21 +10,21 @@ from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core.process_id import ProcessId
 
 
-def open_sockets(process: ProcessId, inodes: AbstractSet[int]) -> AbstractSet[int]:
-    """Return those of the sockets that a process has open, or else those that its session and its descendants have.
+def find_open_sockets(process: ProcessId, inodes: AbstractSet[int]) -> AbstractSet[int]:
+    """Return the `inodes` that a process has open, or else those that its session and descendants have.
 
     Servers often accept connections in child processes.
 
     Raises:
         PermissionError: None is found, and the descriptors of one of the processes cannot be seen.
     """
-    if not inodes or proc_stat.start_ticks(process.pid) != process.start_ticks:
+    if not inodes or proc_stat.read_start_ticks(process.pid) != process.start_ticks:
         return frozenset()
     denied: PermissionError | None = None
     found: set[int] = set()
-    for pid in _pids_of(process.pid):
+    for pid in _iter_family_pids(process.pid):
         try:
-            found |= inodes & _sockets_of(pid)
+            found |= inodes & _list_socket_inodes(pid)
         except PermissionError as error:
             denied = denied or error
         except (FileNotFoundError, ProcessLookupError):
@@ -37,12 +37,12 @@ def open_sockets(process: ProcessId, inodes: AbstractSet[int]) -> AbstractSet[in
     return found
 
 
-def _sockets_of(pid: int) -> set[int]:
-    folder = f"/proc/{pid}/fd"
+def _list_socket_inodes(pid: int) -> set[int]:
+    directory = f"/proc/{pid}/fd"
     found = set()
-    for name in os.listdir(folder):  # noqa: PTH208 - a server may have thousands
+    for name in os.listdir(directory):  # noqa: PTH208 - a server may have thousands
         try:
-            target = os.readlink(f"{folder}/{name}")  # noqa: PTH115 - the same
+            target = os.readlink(f"{directory}/{name}")  # noqa: PTH115 - the same
         except FileNotFoundError:
             continue
         if target.startswith("socket:["):
@@ -50,20 +50,24 @@ def _sockets_of(pid: int) -> set[int]:
     return found
 
 
-def _pids_of(leader: int) -> Iterator[int]:
+def _iter_family_pids(leader: int) -> Iterator[int]:
     """Yield a process, then the others of its session, and the descendants of all of them."""
     yield leader
-    others = {pid: parent_and_session for pid in proc_stat.pids() if (parent_and_session := _origin(pid)) is not None}
+    others = {
+        pid: parent_and_session
+        for pid in proc_stat.list_pids()
+        if (parent_and_session := _read_parent_and_session(pid)) is not None
+    }
     family = {leader}
     while found := {pid for pid, origin in others.items() if pid not in family and not family.isdisjoint(origin)}:
         yield from found
         family |= found
 
 
-def _origin(pid: int) -> tuple[int, int] | None:
+def _read_parent_and_session(pid: int) -> tuple[int, int] | None:
     """Return the parent and the session of a process; None if it has ended."""
     try:
-        fields = proc_stat.read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+        fields = proc_stat.read_small_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
         return None
     return int(fields[1]), int(fields[3])

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 VERSION = "0.2.0"
-"""The same as in pyproject.toml. The module that reads it from the installed package takes 1.5 MB in every actor."""
+"""The version, as in pyproject.toml. Reading it from the installed package costs 1.5 MB per actor."""
 
 
-def package_version() -> str:
+def get_package_version() -> str:
     """Return the version of the running code."""
     return VERSION

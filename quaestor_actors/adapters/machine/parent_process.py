@@ -1,4 +1,4 @@
-"""A process that ends with its parent, and one that becomes the parent of orphans: prctl(2)."""
+"""Makes a process die with its parent, or become the parent of orphans: prctl(2)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
-ADOPTION_S = 2.0
+ADOPTION_TIMEOUT_S = 2.0
 
 
 def die_with_parent() -> None:
@@ -20,7 +20,7 @@ def die_with_parent() -> None:
     # Imported here, because it takes some time, and the peers daemon does not need it.
     import multiprocessing  # noqa: PLC0415
 
-    _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    _call_prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     parent = multiprocessing.parent_process()
     if parent is not None and os.getppid() != parent.pid:
         os._exit(1)
@@ -32,37 +32,37 @@ def die_with_launcher(launcher: int) -> None:
     The administrator is a grandchild of the launcher at first. It becomes the launcher's child when the process between
     them has ended.
     """
-    await_parent(launcher)
-    _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    wait_for_adoption(launcher)
+    _call_prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != launcher:
         os._exit(1)
 
 
-def await_parent(parent: int) -> None:
-    """Wait until a process has adopted this one; end if it does not."""
-    give_up_at = time.monotonic() + ADOPTION_S
+def wait_for_adoption(parent: int) -> None:
+    """Wait until the process `parent` has adopted this process; exit if it does not in time."""
+    give_up_at = time.monotonic() + ADOPTION_TIMEOUT_S
     while os.getppid() != parent:
         if time.monotonic() > give_up_at:
             os._exit(1)
         time.sleep(0.001)
 
 
-def die_with(parent: int) -> None:
+def die_with_parent_pid(parent: int) -> None:
     """Have the kernel kill this process at its parent's death; end at once if the parent is dead already.
 
     A program that replaces this one keeps the setting.
     """
-    _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    _call_prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
         os._exit(1)
 
 
 def adopt_orphans() -> None:
     """Make this process the parent of all processes that its descendants leave behind."""
-    _prctl(PR_SET_CHILD_SUBREAPER, 1)
+    _call_prctl(PR_SET_CHILD_SUBREAPER, 1)
 
 
-def _prctl(option: int, value: int) -> None:
+def _call_prctl(option: int, value: int) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(option, ctypes.c_ulong(value), 0, 0, 0) != 0:
         error = ctypes.get_errno()

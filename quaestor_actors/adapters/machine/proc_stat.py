@@ -1,36 +1,36 @@
-"""What /proc says about processes: their state and start time, which tell whether a pid was reused, and their waits."""
+"""Reads from /proc a process's state, its start time (which reveals a reused pid) and its CPU waits."""
 
 from __future__ import annotations
 
 import os
 
-_NANOSECONDS = 1_000_000_000
+_NANOSECONDS_PER_S = 1_000_000_000
 
 
-def pids() -> list[int]:
+def list_pids() -> list[int]:
     """Return the pids of all processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 - three times as fast
 
 
-def queued_s(folder: str) -> float:
-    """Return how long a thread has waited for a processor since its start; 0 where the kernel does not say.
+def read_run_queue_wait_s(directory: str) -> float:
+    """Return how long a thread has waited for a CPU since its start; 0 where the kernel does not say.
 
     Args:
-        folder: `/proc/PID` for the first thread of a process, or `/proc/PID/task/TID`.
+        directory: `/proc/PID` for the first thread of a process, or `/proc/PID/task/TID`.
     """
     try:
-        return int(read(f"{folder}/schedstat").split()[1]) / _NANOSECONDS
+        return int(read_small_file(f"{directory}/schedstat").split()[1]) / _NANOSECONDS_PER_S
     except (OSError, IndexError):
         return 0.0
 
 
-def start_ticks(pid: int) -> int | None:
+def read_start_ticks(pid: int) -> int | None:
     """Return the start time of a live process in clock ticks since boot.
 
     It is None for a zombie, for a missing or hidden process (hidepid), and for a thread's id, which /proc also has.
     """
     try:
-        fields = _fields(pid)
+        fields = _read_stat_fields(pid)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
     # No parent gets a signal at the end of a thread.
@@ -38,23 +38,23 @@ def start_ticks(pid: int) -> int | None:
     return None if is_thread or fields[0] in {b"Z", b"X"} else int(fields[19])
 
 
-def stat(pid: int) -> tuple[bytes, int]:
+def read_state_and_start(pid: int) -> tuple[bytes, int]:
     """Return the state and start time of a process, also of a zombie.
 
     Raises:
         FileNotFoundError: the process is missing, or was just reaped (also ProcessLookupError).
     """
-    fields = _fields(pid)
+    fields = _read_stat_fields(pid)
     return fields[0], int(fields[19])
 
 
-def _fields(pid: int) -> list[bytes]:
+def _read_stat_fields(pid: int) -> list[bytes]:
     """Return the fields of proc_pid_stat(5) from the third on."""
     # The command name in parentheses may contain spaces and parentheses: count fields after the last parenthesis.
-    return read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+    return read_small_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
 
 
-def read_whole(path: str) -> bytes:
+def read_whole_file(path: str) -> bytes:
     """Return the content of a file in /proc of any size. A start reads one of each process of the machine."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -66,7 +66,7 @@ def read_whole(path: str) -> bytes:
         os.close(descriptor)
 
 
-def read(path: str) -> bytes:
+def read_small_file(path: str) -> bytes:
     """Return the content of a small file in /proc. Every start of a member needs it, so it avoids a file object."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:

@@ -13,16 +13,16 @@ import threading
 from pathlib import Path
 
 from quaestor_actors.util import mounts, system_calls
-from quaestor_actors.util.bounded import PATIENCE_S, UnresponsiveError
+from quaestor_actors.util.bounded import CALL_TIMEOUT_S, UnresponsiveError
 
-_PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
+_STATVFS_PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
 
 _lock = threading.Lock()
-_stuck: dict[tuple[Path, frozenset[str]], int] = {}
+_stuck_pids: dict[tuple[Path, frozenset[str]], int] = {}
 """The pids of processes that were killed while they waited, by their path and the mounts of that time."""
 
 
-def require_answer(path: Path) -> None:
+def require_responsive_disk(path: Path) -> None:
     """Check that a path is on a local file system, or on one that answers now.
 
     Raises:
@@ -30,34 +30,34 @@ def require_answer(path: Path) -> None:
     """
     if not mounts.is_remote(path):
         return
-    key = path, mounts.remote_mounts()
+    key = path, mounts.list_remote_mount_ids()
     with _lock:
-        if key in _stuck and not os.waitpid(_stuck[key], os.WNOHANG)[0]:
+        if key in _stuck_pids and not os.waitpid(_stuck_pids[key], os.WNOHANG)[0]:
             raise UnresponsiveError(path)
-        _stuck.pop(key, None)
-    pid = _start(path)
+        _stuck_pids.pop(key, None)
+    pid = _spawn_statvfs_process(path)
     pidfd = system_calls.pidfd_open(pid)
     try:
         ended = select.poll()
         ended.register(pidfd)
-        if ended.poll(PATIENCE_S * 1000):
+        if ended.poll(CALL_TIMEOUT_S * 1000):
             os.waitpid(pid, 0)
             return
     finally:
         os.close(pidfd)
     os.kill(pid, signal.SIGKILL)
     with _lock:
-        _stuck[key] = pid
+        _stuck_pids[key] = pid
     raise UnresponsiveError(path)
 
 
-def _start(path: Path) -> int:
+def _spawn_statvfs_process(path: Path) -> int:
     """Start the process, and return when it runs: on a busy machine that may take longer than the answer."""
     running, output = os.pipe()
     null = [(os.POSIX_SPAWN_OPEN, each, os.devnull, os.O_RDWR, 0) for each in (0, 2)]
     with open(running, "rb", buffering=0) as started:  # noqa: PTH123 - a descriptor
         try:
-            command = [sys.executable, "-I", "-S", "-c", _PROGRAM, str(path)]
+            command = [sys.executable, "-I", "-S", "-c", _STATVFS_PROGRAM, str(path)]
             pid = os.posix_spawn(
                 command[0], command, os.environ, file_actions=[(os.POSIX_SPAWN_DUP2, output, 1), *null]
             )

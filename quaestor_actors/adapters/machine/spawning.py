@@ -1,4 +1,4 @@
-"""Starts programs so that one on a file system that does not answer blocks no thread but the one that starts it.
+"""Starts programs so that an unresponsive file system blocks only the thread that starts them.
 
 A start waits until the new process has entered its directory and opened its program. `os.posix_spawn` holds the
 interpreter's lock meanwhile, and so does `subprocess` before Python 3.11.5.
@@ -17,26 +17,28 @@ from typing import Final
 from quaestor_actors.adapters.machine import proc_stat
 
 POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
-"""Without a `preexec_fn`; see gh-104372 of CPython."""
+"""Whether `subprocess.Popen` without a `preexec_fn` blocks all threads; see gh-104372 of CPython."""
 
 _SET_SIGNALS_TO_DEFAULT: Final = 0x04
 _SET_SESSION: Final = 0x80
-_OPAQUE: Final = ctypes.c_uint64 * 128
-"""Larger than the structures of posix_spawn(3) in glibc and musl."""
+_OPAQUE_STRUCT: Final = ctypes.c_uint64 * 128
+"""A buffer type that is larger than the structures of posix_spawn(3) in glibc and musl."""
 _FORKED_WITHOUT_EXEC: Final = 0x40
 """PF_FORKNOEXEC among the flags in proc_pid_stat(5)."""
 
 _libc = ctypes.CDLL(None)
 
 
-def spawn(command: Sequence[str], environment: Mapping[str, str], *, output: int, defaults: tuple[int, ...]) -> int:
+def spawn(
+    command: Sequence[str], environment: Mapping[str, str], *, output: int, default_signals: tuple[int, ...]
+) -> int:
     """Start a program in a session of its own, without input, and return its pid.
 
     Args:
         command: the path of the program, and its arguments.
         environment: all its variables.
         output: its standard output and standard error.
-        defaults: the signals that get their default effect.
+        default_signals: the signals that get their default effect.
 
     Raises:
         OSError: it was not started.
@@ -44,8 +46,11 @@ def spawn(command: Sequence[str], environment: Mapping[str, str], *, output: int
     """
     if any(not name or "=" in name[1:] for name in environment):
         raise ValueError("illegal environment variable name")
-    arguments, variables = _array(command), _array([f"{name}={value}" for name, value in environment.items()])
-    pid, actions = ctypes.c_int(), _OPAQUE()
+    arguments, variables = (
+        _build_c_string_array(command),
+        _build_c_string_array([f"{name}={value}" for name, value in environment.items()]),
+    )
+    pid, actions = ctypes.c_int(), _OPAQUE_STRUCT()
     _libc.posix_spawn_file_actions_init(actions)
     try:
         # In this order the output may have any number, also one of the three.
@@ -53,7 +58,9 @@ def spawn(command: Sequence[str], environment: Mapping[str, str], *, output: int
             _libc.posix_spawn_file_actions_adddup2(actions, output, 1)
             or _libc.posix_spawn_file_actions_adddup2(actions, output, 2)
             or _libc.posix_spawn_file_actions_addopen(actions, 0, b"/dev/null", os.O_RDONLY, 0)
-            or _libc.posix_spawn(ctypes.byref(pid), arguments[0], actions, _attributes(defaults), arguments, variables)
+            or _libc.posix_spawn(
+                ctypes.byref(pid), arguments[0], actions, _build_spawn_attributes(default_signals), arguments, variables
+            )
         )
     finally:
         _libc.posix_spawn_file_actions_destroy(actions)
@@ -62,7 +69,7 @@ def spawn(command: Sequence[str], environment: Mapping[str, str], *, output: int
     return pid.value
 
 
-def _array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
+def _build_c_string_array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
     encoded = os.fsencode("\0".join(texts)).split(b"\0") if texts else []
     if len(encoded) != len(texts):
         raise ValueError("embedded null byte")
@@ -70,24 +77,24 @@ def _array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
 
 
 @functools.cache
-def _attributes(defaults: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
-    attributes, signals = _OPAQUE(), _OPAQUE()
+def _build_spawn_attributes(default_signals: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
+    attributes, signals = _OPAQUE_STRUCT(), _OPAQUE_STRUCT()
     _libc.posix_spawnattr_init(attributes)
     _libc.sigemptyset(signals)
-    for number in defaults:
+    for number in default_signals:
         _libc.sigaddset(signals, int(number))
     _libc.posix_spawnattr_setsigdefault(attributes, signals)
     _libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SET_SIGNALS_TO_DEFAULT | _SET_SESSION))
     return attributes
 
 
-def unstarted_children(thread_id: int | None) -> list[int]:
-    """Return the children of a thread of this process that have not become their program yet."""
+def list_children_before_exec(thread_id: int | None) -> list[int]:
+    """Return the child processes of one of this process's threads that have forked but not yet run exec."""
     found = []
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        for child in map(int, proc_stat.read_whole(f"/proc/self/task/{thread_id}/children").split()):
+        for child in map(int, proc_stat.read_whole_file(f"/proc/self/task/{thread_id}/children").split()):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                fields = proc_stat.read(f"/proc/{child}/stat").rpartition(b")")[2].split()
+                fields = proc_stat.read_small_file(f"/proc/{child}/stat").rpartition(b")")[2].split()
                 if int(fields[6]) & _FORKED_WITHOUT_EXEC and fields[0] != b"Z":
                     found.append(child)
     return found

@@ -6,8 +6,8 @@ import os
 import sys
 
 
-def open_missing() -> None:
-    """Connect closed ones to /dev/null.
+def open_missing_streams() -> None:
+    """Connect each closed standard stream to /dev/null.
 
     Otherwise the next files and sockets of this process and its children would get their numbers, and messages for the
     user would be written into them.

@@ -13,17 +13,17 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
-"""systemd sets these for the launcher only. Members must not inherit them, or they could send messages in its name."""
+NOTIFY_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
+"""The variables that systemd sets for the launcher. Members that inherited them could send in its name."""
 
-STATUS_BYTES = 1024
-"""systemd drops a whole message if it has more than 4096 bytes."""
-PATH_BYTES = 107
+MAX_STATUS_BYTES = 1024
+"""The maximum size of a status. systemd drops a whole message if it has more than 4096 bytes."""
+MAX_SOCKET_PATH_BYTES = 107
 """The size of sun_path in unix(7), without its final zero."""
 SEND_TIMEOUT_S = 1.0
-"""systemd reads its socket at once. If it does not, the launcher must not hang."""
+"""The timeout for sending. systemd reads at once, but if it does not, the launcher must not hang."""
 
-UNREACHABLE = frozenset(
+UNREACHABLE_ERRNOS = frozenset(
     {
         # The socket is missing, or no process listens on it.
         *(errno.ENOENT, errno.ENOTDIR, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE, errno.EPROTOTYPE),
@@ -33,12 +33,12 @@ UNREACHABLE = frozenset(
         *(errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM),
     }
 )
-"""After these errors only the message is lost. Any other error is a bug of this module."""
+"""The errors after which only the message is lost. Any other error is a bug of this module."""
 
 _log = logging.getLogger(__name__)
 
 
-def environment_of(pid: int) -> dict[str, str]:
+def read_process_environment(pid: int) -> dict[str, str]:
     """Return the variables with which a process was started.
 
     Raises:
@@ -48,14 +48,14 @@ def environment_of(pid: int) -> dict[str, str]:
     return dict(each.decode(errors="replace").partition("=")[::2] for each in variables)
 
 
-def has_started(pid: int, environ: Mapping[str, str]) -> bool:
+def is_started_by_systemd(pid: int, environ: Mapping[str, str]) -> bool:
     """Return whether systemd has started a process itself. Everything that a service starts inherits its variables."""
     # systemd 248 and newer name the process itself; see systemd.exec(5).
     main = environ.get("SYSTEMD_EXEC_PID")
     return "NOTIFY_SOCKET" in environ if main is None else main == str(pid)
 
 
-class Notifier:
+class SystemdNotifier:
     """Notifies the service manager of the launcher's state.
 
     Every method returns whether the message was sent. A missing socket is logged once, and never raises: the cluster
@@ -73,58 +73,60 @@ class Notifier:
             monotonic_ns: CLOCK_MONOTONIC in nanoseconds.
         """
         self._monotonic_ns = monotonic_ns
-        self._lost = False
-        self._address = _address(environ.get("NOTIFY_SOCKET", ""))
-        self.watchdog_interval_s = None if self._address is None else _interval_s(environ, pid or os.getpid())
-        """The interval between calls of `watchdog`: half of the time after which systemd acts, as advised in
+        self._has_logged_failure = False
+        self._socket_address = _parse_socket_address(environ.get("NOTIFY_SOCKET", ""))
+        self.watchdog_interval_s = (
+            None if self._socket_address is None else _parse_watchdog_interval(environ, pid or os.getpid())
+        )
+        """The interval between calls of `ping_watchdog`: half of the time after which systemd acts, as advised in
         sd_watchdog_enabled(3). None: the watchdog is off, or belongs to another process."""
 
-    def ready(self, status: str) -> bool:
+    def notify_ready(self, status_text: str) -> bool:
         """Notify that the start, or a reload, is complete."""
-        return self._send("READY=1", _status(status))
+        return self._send("READY=1", _format_status(status_text))
 
-    def status(self, text: str) -> bool:
+    def notify_status(self, text: str) -> bool:
         """Send a status line for `systemctl status`."""
-        return self._send(_status(text))
+        return self._send(_format_status(text))
 
-    def reloading(self) -> bool:
-        """Notify that the launcher reads the configuration again; `ready` must follow."""
+    def notify_reloading(self) -> bool:
+        """Notify that the launcher reads the configuration again; `notify_ready` must follow."""
         return self._send("RELOADING=1", f"MONOTONIC_USEC={self._monotonic_ns() // 1000}")
 
-    def stopping(self, status: str) -> bool:
-        """Notify that the launcher ends in order."""
-        return self._send("STOPPING=1", _status(status))
+    def notify_stopping(self, status_text: str) -> bool:
+        """Notify that the launcher is shutting down cleanly."""
+        return self._send("STOPPING=1", _format_status(status_text))
 
-    def watchdog(self) -> bool:
+    def ping_watchdog(self) -> bool:
         """Notify that the cluster is alive. Call it only when that is certain."""
         return self._send("WATCHDOG=1")
 
     def _send(self, *lines: str) -> bool:
-        if self._address is None:
+        if self._socket_address is None:
             return False
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sender:
                 sender.settimeout(SEND_TIMEOUT_S)
                 # Connect first: only then does the kernel report when a full queue has room again.
-                sender.connect(self._address)
+                sender.connect(self._socket_address)
                 sender.send("\n".join(lines).encode())
         except TimeoutError as error:
-            return self._failed(error)
+            return self._log_failure_once(error)
         except OSError as error:
-            if error.errno not in UNREACHABLE:
+            if error.errno not in UNREACHABLE_ERRNOS:
                 raise
-            return self._failed(error)
-        self._lost = False
+            return self._log_failure_once(error)
+        self._has_logged_failure = False
         return True
 
-    def _failed(self, error: OSError) -> bool:
-        if not self._lost:
-            _log.warning("cannot notify the service manager: %s: %s", os.fsdecode(self._address or b""), error)
-        self._lost = True
+    def _log_failure_once(self, error: OSError) -> bool:
+        if not self._has_logged_failure:
+            _log.warning("cannot notify the service manager: %s: %s", os.fsdecode(self._socket_address or b""), error)
+        self._has_logged_failure = True
         return False
 
 
-def _address(name: str) -> bytes | None:
+def _parse_socket_address(name: str) -> bytes | None:
     """Return the socket's address for a value of NOTIFY_SOCKET; None if it is empty or cannot be used."""
     if not name:
         return None
@@ -132,13 +134,13 @@ def _address(name: str) -> bytes | None:
         _log.warning("NOTIFY_SOCKET=%s is ignored: only paths and abstract sockets (@NAME) are supported", name)
         return None
     address = os.fsencode(name)
-    if len(address) > PATH_BYTES:
+    if len(address) > MAX_SOCKET_PATH_BYTES:
         _log.warning("NOTIFY_SOCKET is ignored: %d bytes do not fit into a socket's address", len(address))
         return None
     return b"\0" + address[1:] if name.startswith("@") else address
 
 
-def _interval_s(environ: Mapping[str, str], pid: int) -> float | None:
+def _parse_watchdog_interval(environ: Mapping[str, str], pid: int) -> float | None:
     if environ.get("WATCHDOG_PID", str(pid)) != str(pid):
         return None
     text = environ.get("WATCHDOG_USEC", "")
@@ -150,7 +152,7 @@ def _interval_s(environ: Mapping[str, str], pid: int) -> float | None:
     return int(text) / 2_000_000
 
 
-def _status(text: str) -> str:
+def _format_status(text: str) -> str:
     """Return the assignment of a status. It has one line, because a line break would begin another assignment."""
     line = " ".join(text.split())
-    return "STATUS=" + line.encode(errors="replace")[:STATUS_BYTES].decode(errors="ignore")
+    return "STATUS=" + line.encode(errors="replace")[:MAX_STATUS_BYTES].decode(errors="ignore")

@@ -13,90 +13,92 @@ from dataclasses import dataclass
 
 _SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
-_REQUEST = 0x1
-_DUMP = 0x300
-_ERROR = 2
-_DONE = 3
-"""From linux/netlink.h and linux/sock_diag.h."""
+_NLM_F_REQUEST = 0x1
+_NLM_F_DUMP = 0x300
+_NLMSG_ERROR = 2
+_NLMSG_DONE = 3
+"""The netlink constants from linux/netlink.h and linux/sock_diag.h."""
 
-_LISTEN = 10
+_TCP_LISTEN = 10
 _ANY_STATE = 0xFFFFFFFF
 _NO_COOKIE = b"\xff" * 8
-"""From linux/inet_diag.h; the states are those of net/tcp_states.h."""
+"""The socket constants from linux/inet_diag.h; the states are those of net/tcp_states.h."""
 
-_HEADER = struct.Struct("=IHHII")
+_NETLINK_HEADER = struct.Struct("=IHHII")
 """A message's length, type, flags, number and sender."""
-_QUESTION = struct.Struct("=BBBBI")
-"""The family, the protocol, two unused bytes, and the states as bits. A socket's name follows."""
+_DIAG_REQUEST = struct.Struct("=BBBBI")
+"""The layout of a request: family, protocol, two unused bytes, state bits. A socket's id follows."""
 _PORTS = struct.Struct("!HH")
-_ANSWER = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
-"""The family, the state, ..., a socket's name, ..., its user and its inode."""
+_DIAG_RESPONSE = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
+"""The layout of a response: family, state, ..., the socket's id, ..., its user and its inode."""
 
-_ENOUGH = 65_536
-"""The kernel fills at most 32 KB at once."""
+_RECEIVE_BUFFER_BYTES = 65_536
+"""The size of the receive buffer. The kernel fills at most 32 KB at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Listener:
+class ListeningSocket:
     """A socket that listens."""
 
     address: str
-    """A literal address."""
+    """The local IP address, as a literal."""
     inode: int
     """The number of the socket in `/proc/PID/fd`."""
 
 
-def listeners(port: int) -> list[Listener]:
+def list_listening_sockets(port: int) -> list[ListeningSocket]:
     """Return the sockets that listen on a port."""
-    name = _name(b"", port, b"", 0)
+    name = _pack_socket_id(b"", port, b"", 0)
     return [
-        Listener(address=socket.inet_ntop(family, address[: 4 if family == socket.AF_INET else 16]), inode=inode)
+        ListeningSocket(address=socket.inet_ntop(family, address[: 4 if family == socket.AF_INET else 16]), inode=inode)
         for family in (socket.AF_INET, socket.AF_INET6)
-        for address, inode in _ask(family, name, states=1 << _LISTEN, flags=_REQUEST | _DUMP)
+        for address, inode in _query_sockets(family, name, states=1 << _TCP_LISTEN, flags=_NLM_F_REQUEST | _NLM_F_DUMP)
     ]
 
 
-def peer_inode(connection: socket.socket) -> int | None:
+def find_peer_inode(connection: socket.socket) -> int | None:
     """Return the inode of the socket at the other end of a connection.
 
     None: no process of this machine has it open. It may wait until a server accepts it.
     """
     (address, port, *_), (own_address, own_port, *_) = connection.getpeername(), connection.getsockname()
     packed, own_packed = (socket.inet_pton(connection.family, each) for each in (address, own_address))
-    name = _name(packed, port, own_packed, own_port)
+    name = _pack_socket_id(packed, port, own_packed, own_port)
     try:
-        found = list(_ask(connection.family, name, states=_ANY_STATE, flags=_REQUEST))
+        found = list(_query_sockets(connection.family, name, states=_ANY_STATE, flags=_NLM_F_REQUEST))
     except FileNotFoundError:
         return None
     return found[0][1] or None
 
 
-def _name(address: bytes, port: int, peer_address: bytes, peer_port: int) -> bytes:
-    """Return the name of a socket in the kernel's form."""
+def _pack_socket_id(address: bytes, port: int, peer_address: bytes, peer_port: int) -> bytes:
+    """Return the id of a socket in the kernel's binary form."""
     addresses = address.ljust(16, b"\0") + peer_address.ljust(16, b"\0")
     return _PORTS.pack(port, peer_port) + addresses + bytes(4) + _NO_COOKIE
 
 
-def _ask(family: int, name: bytes, *, states: int, flags: int) -> Iterator[tuple[bytes, int]]:
+def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iterator[tuple[bytes, int]]:
     """Yield the local address and the inode of each socket that the kernel finds.
 
     Raises:
         OSError: The kernel refuses to answer. FileNotFoundError: there is no such socket.
     """
-    question = _QUESTION.pack(family, socket.IPPROTO_TCP, 0, 0, states) + name
+    question = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 0, 0, states) + name
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _SOCK_DIAG) as kernel:
-        kernel.send(_HEADER.pack(_HEADER.size + len(question), _SOCK_DIAG_BY_FAMILY, flags, 0, 0) + question)
+        kernel.send(
+            _NETLINK_HEADER.pack(_NETLINK_HEADER.size + len(question), _SOCK_DIAG_BY_FAMILY, flags, 0, 0) + question
+        )
         while True:
-            rest = kernel.recv(_ENOUGH)
+            rest = kernel.recv(_RECEIVE_BUFFER_BYTES)
             while rest:
-                size, kind, *_ = _HEADER.unpack_from(rest)
-                content, rest = rest[_HEADER.size : size], rest[size:]
-                if kind == _DONE:
+                size, kind, *_ = _NETLINK_HEADER.unpack_from(rest)
+                content, rest = rest[_NETLINK_HEADER.size : size], rest[size:]
+                if kind == _NLMSG_DONE:
                     return
-                if kind == _ERROR:
+                if kind == _NLMSG_ERROR:
                     (number,) = struct.unpack_from("=i", content)
                     raise OSError(-number, os.strerror(-number))
-                fields = _ANSWER.unpack_from(content)
+                fields = _DIAG_RESPONSE.unpack_from(content)
                 yield fields[6], fields[14]
-            if not flags & _DUMP:
+            if not flags & _NLM_F_DUMP:
                 return

@@ -8,10 +8,10 @@ from datetime import UTC, tzinfo
 from pathlib import Path
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-_OF_MACHINE = Path("/etc/localtime")
+_LOCALTIME_FILE = Path("/etc/localtime")
 
 
-def time_zone(name: str | None) -> tzinfo:
+def load_time_zone(name: str | None) -> tzinfo:
     """Return a zone; without a name the one in TZ, else that of the machine, else UTC; see tzset(3).
 
     Raises:
@@ -21,6 +21,6 @@ def time_zone(name: str | None) -> tzinfo:
         return ZoneInfo(name)
     with suppress(ZoneInfoNotFoundError, ValueError, OSError):
         return ZoneInfo(os.environ.get("TZ", "").removeprefix(":"))
-    with suppress(ValueError, OSError), _OF_MACHINE.open("rb") as file:
-        return ZoneInfo.from_file(file, key=os.path.realpath(_OF_MACHINE).rpartition("zoneinfo/")[2])
+    with suppress(ValueError, OSError), _LOCALTIME_FILE.open("rb") as file:
+        return ZoneInfo.from_file(file, key=os.path.realpath(_LOCALTIME_FILE).rpartition("zoneinfo/")[2])
     return UTC

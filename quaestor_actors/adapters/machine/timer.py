@@ -7,7 +7,7 @@ import ctypes
 import os
 import time
 
-_NANOSECONDS = 1_000_000_000
+_NANOSECONDS_PER_S = 1_000_000_000
 
 
 class _Timespec(ctypes.Structure):
@@ -19,7 +19,7 @@ class _Itimerspec(ctypes.Structure):
 
 
 class Timer:
-    """Its descriptor `fd` becomes readable at the time that was set last."""
+    """A timer whose descriptor `fd` becomes readable at the time that was set last."""
 
     def __init__(self, *, clock: int = time.CLOCK_MONOTONIC) -> None:
         """Create a timer that is not set, for a clock of clock_gettime(2)."""
@@ -27,17 +27,17 @@ class Timer:
         self._libc = ctypes.CDLL(None, use_errno=True)
         self.fd = self._libc.timerfd_create(clock, os.O_NONBLOCK | os.O_CLOEXEC)
         if self.fd < 0:
-            raise _error("timerfd_create")
+            raise _build_os_error("timerfd_create")
 
     def set(self, at: float | None) -> None:
         """Make the descriptor readable at this time of its clock, which may be in the past; None: never."""
         # The time is relative to now: libfaketime, which tests wrong wall clocks, shifts the absolute times of all
         # clocks.
-        whole = 0 if at is None else max(1, int((at - time.clock_gettime(self._clock)) * _NANOSECONDS))
-        seconds, nanoseconds = divmod(whole, _NANOSECONDS)
+        whole = 0 if at is None else max(1, int((at - time.clock_gettime(self._clock)) * _NANOSECONDS_PER_S))
+        seconds, nanoseconds = divmod(whole, _NANOSECONDS_PER_S)
         due = _Itimerspec(_Timespec(0, 0), _Timespec(seconds, nanoseconds))
         if self._libc.timerfd_settime(self.fd, 0, ctypes.byref(due), None) != 0:
-            raise _error("timerfd_settime")
+            raise _build_os_error("timerfd_settime")
 
     def clear(self) -> None:
         """Make the descriptor unreadable until the next time that is set."""
@@ -45,6 +45,6 @@ class Timer:
             os.read(self.fd, 8)
 
 
-def _error(call: str) -> OSError:
+def _build_os_error(call: str) -> OSError:
     number = ctypes.get_errno()
     return OSError(number, f"{call}: {os.strerror(number)}")

@@ -9,24 +9,24 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
 
-def user_name() -> str:
-    """Return the name of the present user; with sudo, that of the user who typed the command."""
-    if os.geteuid() == 0 and (behind := os.environ.get("SUDO_USER")):
-        return behind
-    return _name_of(os.geteuid())
+def find_user_name() -> str:
+    """Return the name of the current user; with sudo, that of the user who typed the command."""
+    if os.geteuid() == 0 and (sudo_user := os.environ.get("SUDO_USER")):
+        return sudo_user
+    return _look_up_user_name(os.geteuid())
 
 
-def owner_name(file: str) -> str:
+def find_owner_name(file: str) -> str:
     """Return the name of the owner of a file: with most editors and with git, the last user who saved it."""
     try:
-        return _name_of(paths.stat(file).st_uid)
+        return _look_up_user_name(paths.stat(file).st_uid)
     except OSError:
-        return user_name()
+        return find_user_name()
 
 
-def _name_of(uid: int) -> str:
+def _look_up_user_name(uid: int) -> str:
     try:
-        return bounded.read(f"the name service for uid {uid}", pwd.getpwuid, uid).pw_name
+        return bounded.read_with_timeout(f"the name service for uid {uid}", pwd.getpwuid, uid).pw_name
     except (KeyError, UnresponsiveError):
         # A container may have no name for the user.
         return f"uid {uid}"

@@ -1,1 +1,1 @@
-"""The processes of members: started, marked, measured and ended."""
+"""Starts, tags, measures and stops the processes of members."""

@@ -21,22 +21,22 @@ from quaestor_actors.actor import Actor, required_by
 from quaestor_actors.errors import ActorClassError, ActorModuleMissingError
 
 
-def load_actor_class(class_name: str, *, folder: str | None, settings: Mapping[str, Any]) -> type[Actor]:
+def load_actor_class(class_name: str, *, directory: str | None, settings: Mapping[str, Any]) -> type[Actor]:
     """Return a class after checking that its constructor takes these settings.
 
     Args:
         class_name: `package.module:Class`.
-        folder: the last place to search for the module; None: there is no further place.
+        directory: the last place to search for the module; None: there is no further place.
         settings: the arguments of the constructor, by name.
 
     Raises:
         ActorClassError: the class cannot be imported, is not an actor, or takes other settings.
     """
     module_name, _, attribute = class_name.partition(":")
-    if folder is not None and folder not in sys.path:
+    if directory is not None and directory not in sys.path:
         # At the end, so that no file there hides another module.
-        sys.path.append(folder)
-    module = _imported(module_name, folder)
+        sys.path.append(directory)
+    module = _import_actor_module(module_name, directory)
     try:
         found = reduce(getattr, attribute.split("."), module)
     except AttributeError as error:
@@ -53,26 +53,26 @@ def load_actor_class(class_name: str, *, folder: str | None, settings: Mapping[s
     return found
 
 
-def _imported(module_name: str, folder: str | None) -> Any:
+def _import_actor_module(module_name: str, directory: str | None) -> Any:
     try:
         return import_module(module_name)
     except ModuleNotFoundError as error:
         if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
-            beside = "" if folder is None else "put it beside the configuration, "
-            remedy = f"{beside}install it beside quaestor-actors, or add its directory to PYTHONPATH"
+            local_remedy = "" if directory is None else "put it beside the configuration, "
+            remedy = f"{local_remedy}install it beside quaestor-actors, or add its directory to PYTHONPATH"
             raise ActorModuleMissingError(f"there is no module {error.name}; {remedy}") from error
-        raise ActorClassError(f"{module_name} cannot be imported: {_brief(error)}") from error
+        raise ActorClassError(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
     except (Exception, SystemExit) as error:
-        raise ActorClassError(f"{module_name} cannot be imported: {_brief(error)}") from error
+        raise ActorClassError(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
 
 
-def _brief(error: BaseException) -> str:
+def _summarize_exception(error: BaseException) -> str:
     first_line = str(error).partition("\n")[0][:200]
     return f"{type(error).__name__}: {first_line}" if first_line else type(error).__name__
 
 
 def main() -> int:
-    """Try out the class that standard input describes; print its fault or its required capabilities as JSON."""
+    """Try out the class that standard input describes; print its error or its required capabilities as JSON."""
     request = json.load(sys.stdin)
     # The module of the class may print. Its output must not mix with the answer.
     answer = os.dup(sys.stdout.fileno())
@@ -80,7 +80,7 @@ def main() -> int:
     os.dup2(null, sys.stdout.fileno())
     result: dict[str, Any]
     try:
-        found = load_actor_class(request["class"], folder=request["folder"], settings=request["settings"])
+        found = load_actor_class(request["class"], directory=request["folder"], settings=request["settings"])
         result = {"requires": [str(each) for each in required_by(found)]}
     except ActorClassError as error:
         result = {"problem": str(error), "mayPass": isinstance(error, ActorModuleMissingError)}

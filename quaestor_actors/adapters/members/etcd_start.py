@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from quaestor_actors.util import running_code
 
-_VARIABLE: Final = "QUAESTOR_ETCD_START"
+_OPTIONS_VARIABLE: Final = "QUAESTOR_ETCD_START"
 
 
 class EtcdAccount(NamedTuple):
@@ -19,33 +19,33 @@ class EtcdAccount(NamedTuple):
     groups: Sequence[int]
 
 
-class StartOptions(NamedTuple):
-    """What the start needs besides etcd's arguments. A launcher of an earlier version passes none of it."""
+class EtcdStartOptions(NamedTuple):
+    """The options for starting etcd, besides its arguments. A launcher of an earlier version passes none."""
 
     directory: str = ""
     """The cluster's runtime directory."""
     host_name: str = ""
     is_program_found: bool = False
-    """The user has named no program, so the start chooses one."""
+    """Whether the user has named no etcd program, so that one is chosen at the start."""
     account: EtcdAccount | None = None
-    """None: the cluster's."""
+    """The user that etcd runs as; None: the cluster's user."""
     variables: Mapping[str, str] = {}
-    """Those that only etcd gets."""
+    """The environment variables that only etcd gets, not the Python process that starts it."""
 
 
-def build_start(
-    command: Sequence[str], environment: Mapping[str, str], options: StartOptions
+def build_start_command(
+    command: Sequence[str], environment: Mapping[str, str], options: EtcdStartOptions
 ) -> tuple[list[str], dict[str, str]]:
     """Return the command and the environment that start an etcd, from those of etcd itself."""
     if options.account is not None:
         # Python would import from that user's home, with the rights of root.
         options = options._replace(variables={"HOME": environment["HOME"]})
         environment = {name: value for name, value in environment.items() if name != "HOME"}
-    starter = running_code.build_command("quaestor_actors.adapters.etcd_with_others")
-    return [*starter, *command], {**environment, _VARIABLE: json.dumps(options._asdict())}
+    starter = running_code.build_module_command("quaestor_actors.adapters.etcd_with_others")
+    return [*starter, *command], {**environment, _OPTIONS_VARIABLE: json.dumps(options._asdict())}
 
 
-def take_options(environment: MutableMapping[str, str]) -> StartOptions:
+def pop_start_options(environment: MutableMapping[str, str]) -> EtcdStartOptions:
     """Return the options of this start, and remove them from its environment."""
-    found = StartOptions(**json.loads(environment.pop(_VARIABLE, "{}")))
+    found = EtcdStartOptions(**json.loads(environment.pop(_OPTIONS_VARIABLE, "{}")))
     return found if found.account is None else found._replace(account=EtcdAccount(*found.account))

@@ -1,8 +1,8 @@
-"""The warden: a small process that kills the floating members of a host when its coordinator cannot.
+"""The fencing watchdog: a small process that kills a host's floating members when its coordinator cannot.
 
 Usually the coordinator kills them itself. But all actors may be killed, or hang, while members live on and other hosts
-are about to start the same members. So the warden belongs to no actor system and exchanges no messages. It reads from a
-file when the host's term ends, sleeps until that time less the margin, and reads the file again. If the term was not
+are about to start the same members. So the watchdog belongs to no actor system and exchanges no messages. It reads from
+a file when the host's term ends, sleeps until that time less the margin, and reads the file again. If the term was not
 renewed, it kills the floating members.
 """
 
@@ -19,37 +19,37 @@ import time
 from pathlib import Path
 from typing import IO
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
-from quaestor_actors.adapters.members.launching import without_secrets
+from quaestor_actors.adapters.members.launching import remove_secrets
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
+from quaestor_actors.adapters.records.term_file import SavedTerm, TermFile
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import running_code
 
 LOCK_NAME = "warden.lock"
 
-SEARCH_PAUSE_S = 0.25
-"""The pause between searches after the end of a term: an agent that has not noticed the end may start a member."""
+SEARCH_INTERVAL_S = 0.25
+"""The seconds between searches after a term ends. An agent that has not noticed may still start a member."""
 
 GRACE_S = 30.0
-"""The warden searches until this long after the last member that it found. Agents read the same file before a start."""
+"""The seconds for which searches continue after the last member found. Agents read the file before a start."""
 
 
-def start(directory: Path) -> WatchedProcess:
-    """Return the running warden of a directory, or start one, which outlives this process.
+def ensure_watchdog(directory: Path) -> WatchedProcess:
+    """Return the running watchdog of a directory, or start one, which outlives this process.
 
     If two are started at once, one of them ends immediately.
     """
-    if (found := _running_warden(directory)) is not None:
+    if (found := _find_running_watchdog(directory)) is not None:
         return found
     child = subprocess.Popen(
-        [*running_code.build_command("quaestor_actors.adapters.warden"), str(directory)],
+        [*running_code.build_module_command("quaestor_actors.adapters.warden"), str(directory)],
         stdin=subprocess.DEVNULL,
-        env=without_secrets(os.environ),
+        env=remove_secrets(os.environ),
         start_new_session=True,
     )
     # The owner reaps it through its pidfd, not through `child`.
@@ -57,11 +57,11 @@ def start(directory: Path) -> WatchedProcess:
     return processes.watch_child(child.pid)
 
 
-def _running_warden(directory: Path) -> WatchedProcess | None:
-    """Return the process that the file names, if a warden has it locked: otherwise it may be of an earlier boot."""
+def _find_running_watchdog(directory: Path) -> WatchedProcess | None:
+    """Return the process in the lock file if the file is locked; otherwise it may be of an earlier boot."""
     try:
         with (directory / LOCK_NAME).open("r+", encoding="ascii") as lock:
-            if not _is_taken(lock):
+            if not _is_locked_by_other(lock):
                 return None
             pid, ticks = lock.read().split()
         return processes.watch(ProcessId(pid=int(pid), start_ticks=int(ticks)))
@@ -70,23 +70,23 @@ def _running_warden(directory: Path) -> WatchedProcess | None:
 
 
 def main() -> None:
-    """Run the warden of the directory that the first argument names."""
+    """Run the watchdog of the directory that the first argument names."""
     logging.basicConfig(format="%(asctime)s %(levelname)s warden: %(message)s", level=logging.INFO)
     directory = Path(sys.argv[1])
     os.umask(0o077)
-    # Signals from the launcher's terminal are not for the warden.
+    # Signals from the launcher's terminal are not for the watchdog.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with (directory / LOCK_NAME).open("a+", encoding="ascii") as lock:
-        if _is_taken(lock):
+        if _is_locked_by_other(lock):
             return
         lock.truncate(0)
-        lock.write(f"{os.getpid()} {start_ticks(os.getpid())}\n")
+        lock.write(f"{os.getpid()} {read_start_ticks(os.getpid())}\n")
         lock.flush()
-        watch_over(directory)
+        run_watchdog(directory)
 
 
-def _is_taken(lock: IO[str]) -> bool:
+def _is_locked_by_other(lock: IO[str]) -> bool:
     """Return whether another process has the lock; if not, take it."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -95,31 +95,31 @@ def _is_taken(lock: IO[str]) -> bool:
     return False
 
 
-def watch_over(directory: Path) -> None:
+def run_watchdog(directory: Path) -> None:
     """Kill floating members whenever the term is over. Return when nothing floats here any more."""
     file, floating = TermFile(directory), FloatingProcesses(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)
-    last_found_at = boot_clock()
+    last_found_at = read_boot_clock()
     term = file.load()
     while term is not None and term.agents:
-        now = boot_clock()
+        now = read_boot_clock()
         if now < term.stops_at:
             last_found_at = term.stops_at
             timer.set(term.stops_at)
         else:
-            if _kill_all(floating, term):
+            if _kill_floating_members(floating, term):
                 last_found_at = now
             if now >= last_found_at + GRACE_S:
                 break
-            timer.set(boot_clock() + SEARCH_PAUSE_S)
+            timer.set(read_boot_clock() + SEARCH_INTERVAL_S)
         select.select([timer.fd], [], [])
         timer.clear()
-        # If the file was removed with its folder, its last content still holds.
+        # If the file was removed with its directory, its last content still holds.
         term = file.load() or term
 
 
-def _kill_all(floating: FloatingProcesses, term: RememberedTerm) -> bool:
-    ended = floating.end(term.agents, lambda _: True)
+def _kill_floating_members(floating: FloatingProcesses, term: SavedTerm) -> bool:
+    ended = floating.kill_members(term.agents, lambda _: True)
     for process, slot in ended.items():
         logging.getLogger().warning(
             "%s/%d (pid %d) is killed: the host's lease was not kept alive, and another host may run it",

@@ -1,8 +1,8 @@
 """Finds and kills the processes of floating members on this host, without the help of their supervisors.
 
 It finds them in two ways, because each way misses some. The state files lack processes that have just been started. The
-marks in the environment may be overwritten by the process. All processes that a member has started have the same mark,
-so they are killed with it.
+environment tags may be overwritten by the process. All processes that a member has started have the same tag, so they
+are killed with it.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ class FloatingProcesses:
     """The floating members of one cluster, found by the directory of its agents' state files."""
 
     def __init__(self, directory: Path) -> None:
-        """Take the directory; nothing is read yet."""
+        """Store the directory of the state files; nothing is read yet."""
         self._directory = directory
 
-    def end(self, agents: Iterable[str], is_over: Callable[[Slot], bool]) -> dict[ProcessId, Slot]:
+    def kill_members(self, agents: Iterable[str], must_stop: Callable[[Slot], bool]) -> dict[ProcessId, Slot]:
         """Send SIGKILL to members and to all processes that they have started; return the killed processes.
 
         Args:
             agents: the floating agents.
-            is_over: whether a member must not run here any more.
+            must_stop: whether a member must not run here any more.
         """
         agents, ended = set(agents), {}
-        # The state files come first: a look at all processes of the machine takes longer.
-        noted = (found for agent in agents for found in self._noted(agent))
-        for process, slot in chain(noted, self._marked(agents)):
-            if is_over(slot) and (watched := processes.watch(process)) is not None:
+        # The state files come first: a scan of all processes of the machine takes longer.
+        recorded = (found for agent in agents for found in self._iter_recorded_processes(agent))
+        for process, slot in chain(recorded, self._iter_tagged_processes(agents)):
+            if must_stop(slot) and (watched := processes.watch(process)) is not None:
                 processes.signal_group(watched, signal.SIGKILL)
                 # Some of them do not lead a process group.
                 processes.kill(watched)
@@ -44,14 +44,14 @@ class FloatingProcesses:
                 ended[process] = slot
         return ended
 
-    def _noted(self, agent: str) -> Iterable[tuple[ProcessId, Slot]]:
+    def _iter_recorded_processes(self, agent: str) -> Iterable[tuple[ProcessId, Slot]]:
         for member in StateFile(self._directory / f"{agent}.json").load().members.values():
             # The cluster never ends a foreign process.
             if member.process is not None and not member.foreign:
                 yield member.process, Slot(agent, int(member.member_id.rpartition("/")[2]))
 
-    def _marked(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
-        for process, tag in processes.find_marked(f"{self._directory}/").items():
+    def _iter_tagged_processes(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
+        for process, tag in processes.find_tagged_processes(f"{self._directory}/").items():
             # FILE AGENT/NUMBER INCARNATION PORT, where names may hold spaces.
             for agent in agents:
                 if tag.startswith(f"{agent}.json {agent}/"):

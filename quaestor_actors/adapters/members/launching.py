@@ -1,6 +1,6 @@
 """Starts a member's process with everything that its `LaunchSpec` asks for, or explains why it does not start.
 
-Most members are started by posix_spawn(3), in a third of a millisecond. A folder, a umask, a user or limits of
+Most members are started by posix_spawn(3), in a third of a millisecond. A directory, a umask, a user or limits of
 their own need a real fork, which takes some milliseconds. No step waits long for a user's path or name: see
 `util.bounded`.
 """
@@ -24,99 +24,107 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import spawning
-from quaestor_actors.adapters.machine.file_limit import limit_of_the_user
+from quaestor_actors.adapters.machine.file_limit import use_original_file_limit
 from quaestor_actors.adapters.members import etcd_start, member_groups
-from quaestor_actors.adapters.members.marks import MEMBER_VARIABLE, branded_children
+from quaestor_actors.adapters.members.environment_tags import MEMBER_VARIABLE, set_rlimit_tag_for_child
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.environment import FENCING_TOKEN_VARIABLE, STORE_PASSWORD_VARIABLE
-from quaestor_actors.core.etcd.flags import is_derived, without_variables_of_others
-from quaestor_actors.core.member.telemetry import named_variables, without_names
-from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.etcd.flags import drop_foreign_etcd_variables, has_derived_arguments
+from quaestor_actors.core.member.telemetry import build_telemetry_variables, strip_member_attributes
+from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import followed, moved_away, replaced_current_folder
+from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, substitute_link_targets
 from quaestor_actors.util.mounts import is_on_root_disk
 
-_NOT_INHERITED = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
+_PRIVATE_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
 _STDERR = 2
-_POLL_S = 0.01
-_FIRST_LINE = 256
-"""The system reads no more of a script to find its interpreter; see execve(2)."""
-_MOST_GROUPS = 65_536
+_POLL_INTERVAL_S = 0.01
+_MAX_SHEBANG_BYTES = 256
+"""The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
+_MAX_GROUPS = 65_536
 """NGROUPS_MAX of Linux."""
 _DEFAULT_SHELL = "/bin/sh"
-"""The meaning of an empty field in the user database; see passwd(5)."""
+"""The shell that an empty field in the user database stands for; see passwd(5)."""
 
 
 def start_process(
-    spec: LaunchSpec, *, mark: str, port: int | None, environment: Mapping[str, str], log_path: Path
+    spec: LaunchSpec, *, environment_tag: str, port: int | None, environment: Mapping[str, str], log_path: Path
 ) -> int:
     """Start a member in a session of its own, and return its pid.
 
     Raises:
         SpawnError: the process could not be started; nothing is left behind.
     """
-    if spec.working_directory is None and (folder := replaced_current_folder()) is not None:
-        # Another folder has taken the name of the one in which the cluster was launched.
-        spec = replace(spec, working_directory=folder)
+    if spec.working_directory is None and (directory := find_replaced_cwd()) is not None:
+        # Another directory has taken the name of the one in which the cluster was launched.
+        spec = replace(spec, working_directory=directory)
     try:
-        spec = in_its_release(spec)
-        account = account_of(spec)
-        variables = _variables(spec, account, mark=mark, port=port, environment=environment)
-        command = command_line(spec, port)
-        if spec.agent_type == KEY_VALUE_STORE and is_derived(command[1:]):
-            command, variables = etcd_start.build_start(command, variables, _etcd_options(spec, account, mark))
+        spec = pin_to_release(spec)
+        account = look_up_account(spec)
+        variables = _build_environment(
+            spec, account, environment_tag=environment_tag, port=port, environment=environment
+        )
+        command = build_command_line(spec, port)
+        if spec.agent_type == KEY_VALUE_STORE and has_derived_arguments(command[1:]):
+            command, variables = etcd_start.build_start_command(
+                command, variables, _build_etcd_options(spec, account, environment_tag)
+            )
             # The start changes the user itself.
             account = None
         log = _open_log(log_path)
         try:
-            return _start(spec, account, command, variables, log, mark)
+            return _start_on_thread(spec, account, command, variables, log, environment_tag)
         finally:
             os.close(log)
     except UnresponsiveError as error:
         raise SpawnError(str(error)) from error
     except OSError as error:
-        raise SpawnError(_start_fault(spec, error)) from error
+        raise SpawnError(_explain_start_error(spec, error)) from error
     except subprocess.SubprocessError as error:
-        raise SpawnError(_preparation_fault(spec)) from error
+        raise SpawnError(_explain_preexec_error(spec)) from error
     except ValueError as error:
         # An unclosed quote, a NUL, or `=` in a variable's name; a specification from Python may have them.
         raise SpawnError(f"{error}; check the arguments and the environment of agent {spec.agent_type}") from error
 
 
-def _etcd_options(spec: LaunchSpec, account: Account | None, mark: str) -> etcd_start.StartOptions:
-    other = None if account is None or account.is_own else account
-    return etcd_start.StartOptions(
-        directory=mark.partition("/agents/")[0],
+def _build_etcd_options(
+    spec: LaunchSpec, account: UserAccount | None, environment_tag: str
+) -> etcd_start.EtcdStartOptions:
+    other = None if account is None or account.is_current_user else account
+    return etcd_start.EtcdStartOptions(
+        directory=environment_tag.partition("/agents/")[0],
         host_name=spec.host_name,
         is_program_found=spec.is_program_found,
         account=None if other is None else etcd_start.EtcdAccount(other.uid, other.gid, other.groups),
     )
 
 
-def in_its_release(spec: LaunchSpec) -> LaunchSpec:
-    """Return a specification that leads to its release, even if the links in it lead to another one by now.
+def pin_to_release(spec: LaunchSpec) -> LaunchSpec:
+    """Return the specification with the paths of its own release, even if its symlinks have changed since.
 
     Raises:
         UnresponsiveError: a link does not answer.
     """
-    moved = moved_away(spec.links)
+    moved = find_retargeted_links(spec.links)
     if not moved:
         return spec
     try:
-        words = [followed(word, moved) for word in _split(spec.arguments)]
+        words = [substitute_link_targets(word, moved) for word in _split_arguments(spec.arguments)]
     except ValueError:
         # A quote is not closed. The start itself reports that.
         return spec
     return replace(
         spec,
-        executable=None if spec.executable is None else followed(spec.executable, moved),
+        executable=None if spec.executable is None else substitute_link_targets(spec.executable, moved),
         arguments=shlex.join(words),
-        environment=tuple((name, followed(value, moved)) for name, value in spec.environment),
-        working_directory=None if spec.working_directory is None else followed(spec.working_directory, moved),
+        environment=tuple((name, substitute_link_targets(value, moved)) for name, value in spec.environment),
+        working_directory=None
+        if spec.working_directory is None
+        else substitute_link_targets(spec.working_directory, moved),
     )
 
 
@@ -124,12 +132,12 @@ def in_its_release(spec: LaunchSpec) -> LaunchSpec:
 
 
 @functools.lru_cache(maxsize=256)
-def _split(arguments: str) -> tuple[str, ...]:
+def _split_arguments(arguments: str) -> tuple[str, ...]:
     # Agents start the same line again and again, and splitting is slow next to the rest of a start.
     return tuple(shlex.split(arguments))
 
 
-def command_line(spec: LaunchSpec, port: int | None) -> list[str]:
+def build_command_line(spec: LaunchSpec, port: int | None) -> list[str]:
     """Return the argument vector of a member.
 
     The Python that runs this project also runs a `.py` file without the executable bit. The system runs everything
@@ -142,56 +150,72 @@ def command_line(spec: LaunchSpec, port: int | None) -> list[str]:
     """
     if spec.executable is None:
         raise SpawnError(f"no executable; set executablePath of agent {spec.agent_type}")
-    arguments = [filled(argument, host_name=spec.host_name, port=port) for argument in _split(spec.arguments)]
+    arguments = [
+        fill_address_placeholders(argument, host_name=spec.host_name, port=port)
+        for argument in _split_arguments(spec.arguments)
+    ]
     program = spec.executable
-    interpreted = program.endswith(".py") and not bounded.read(program, os.access, program, os.X_OK)
+    interpreted = program.endswith(".py") and not bounded.read_with_timeout(program, os.access, program, os.X_OK)
     return [*([sys.executable] if interpreted else []), program, *arguments]
 
 
 # The environment
 
 
-def without_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
+def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
     """Return the part of the cluster's environment that its child processes may inherit.
 
-    The mark of a member is not in it. A member may have launched the cluster, as Jupyter's terminal does. With the mark
-    all processes of the cluster would count as that member's, and a warden would end itself with the member. For the
-    same reason their traces must not name that member.
+    A member's environment tag is left out. A member may have launched the cluster, as Jupyter's terminal does. With its
+    tag all processes of the cluster would count as that member's, and a fencing watchdog would kill itself with the
+    member. For the same reason their traces must not name that member.
     """
-    return {name: value for name, value in without_names(environment).items() if name not in _NOT_INHERITED}
+    return {
+        name: value for name, value in strip_member_attributes(environment).items() if name not in _PRIVATE_VARIABLES
+    }
 
 
-def for_directory(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
-    """Return what a process inherits that starts in a directory; None: in the current one.
+def remove_risky_pwd_variables(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
+    """Return the environment to inherit for a process that starts in `directory` (None: the current one).
 
-    A shell looks at the directories in `PWD` and `OLDPWD`, and would wait for a dead mount that it does not need.
+    A shell accesses the directories in `PWD` and `OLDPWD`, and would wait for a dead mount that it does not need.
     """
     names = ("OLDPWD",) if directory is None else ("PWD", "OLDPWD")
     hazards = [name for name in names if name in environment and not is_on_root_disk(environment[name])]
     return {name: value for name, value in environment.items() if name not in hazards} if hazards else environment
 
 
-def _variables(
-    spec: LaunchSpec, account: Account | None, *, mark: str, port: int | None, environment: Mapping[str, str]
+def _build_environment(
+    spec: LaunchSpec,
+    account: UserAccount | None,
+    *,
+    environment_tag: str,
+    port: int | None,
+    environment: Mapping[str, str],
 ) -> dict[str, str]:
     """Return a member's environment; of two variables with the same name, the later one counts."""
     variables = {
-        **_inherited(spec, environment),
+        **_select_inherited_variables(spec, environment),
         **({} if spec.token is None else {FENCING_TOKEN_VARIABLE: str(spec.token)}),
         **(account.variables if account else {}),
         **dict(spec.secrets),
-        **{name: filled(value, host_name=spec.host_name, port=port) for name, value in spec.environment},
-        MEMBER_VARIABLE: mark,
+        **{
+            name: fill_address_placeholders(value, host_name=spec.host_name, port=port)
+            for name, value in spec.environment
+        },
+        MEMBER_VARIABLE: environment_tag,
     }
-    return {**variables, **named_variables(variables, mark, host=os.uname().nodename, instance=str(uuid.uuid4()))}
+    return {
+        **variables,
+        **build_telemetry_variables(variables, environment_tag, host=os.uname().nodename, instance=str(uuid.uuid4())),
+    }
 
 
-def _inherited(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
-    kept = for_directory(without_secrets(environment), spec.working_directory)
+def _select_inherited_variables(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
+    kept = remove_risky_pwd_variables(remove_secrets(environment), spec.working_directory)
     if spec.agent_type != KEY_VALUE_STORE:
         return kept
     try:
-        return without_variables_of_others(shlex.split(spec.arguments), kept)
+        return drop_foreign_etcd_variables(shlex.split(spec.arguments), kept)
     except ValueError:
         # A quote is not closed. The start itself reports that.
         return kept
@@ -201,7 +225,7 @@ def _inherited(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str,
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Account:
+class UserAccount:
     """A user of this machine, with everything that a login as that user would bring."""
 
     name: str
@@ -213,8 +237,8 @@ class Account:
     shell: str
 
     @property
-    def is_own(self) -> bool:
-        """True when this process already runs as that user."""
+    def is_current_user(self) -> bool:
+        """Whether this process already runs as that user."""
         return self.uid == os.geteuid()
 
     @property
@@ -223,7 +247,7 @@ class Account:
         return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name, "SHELL": self.shell}
 
 
-def account_of(spec: LaunchSpec) -> Account | None:
+def look_up_account(spec: LaunchSpec) -> UserAccount | None:
     """Return the account that a member runs as; None if its agent names no user.
 
     Every start looks it up anew, so a changed group membership counts from the next start on.
@@ -234,7 +258,7 @@ def account_of(spec: LaunchSpec) -> Account | None:
     if spec.user is None:
         return None
     try:
-        account = bounded.read(f"the name service for the user {spec.user}", _find_account, spec.user)
+        account = bounded.read_with_timeout(f"the name service for the user {spec.user}", _find_account, spec.user)
     except UnresponsiveError as error:
         raise SpawnError(str(error)) from error
     if account is None:
@@ -246,14 +270,14 @@ def account_of(spec: LaunchSpec) -> Account | None:
     return account
 
 
-def _find_account(user: str) -> Account | None:
+def _find_account(user: str) -> UserAccount | None:
     if (entry := _find_user(user)) is None:
         return None
     # `os.getgrouplist` would hold the interpreter's lock while it waits.
-    groups, count = (ctypes.c_uint32 * _MOST_GROUPS)(), ctypes.c_int(_MOST_GROUPS)
+    groups, count = (ctypes.c_uint32 * _MAX_GROUPS)(), ctypes.c_int(_MAX_GROUPS)
     getgrouplist = ctypes.CDLL(None).getgrouplist
     getgrouplist(os.fsencode(entry.pw_name), ctypes.c_uint32(entry.pw_gid), groups, ctypes.byref(count))
-    return Account(
+    return UserAccount(
         name=entry.pw_name,
         uid=entry.pw_uid,
         gid=entry.pw_gid,
@@ -294,8 +318,8 @@ def _open_log(path: Path) -> int:
         ) from error
 
 
-def _is_plain(spec: LaunchSpec, account: Account | None) -> bool:
-    changes_user = account is not None and not account.is_own
+def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
+    changes_user = account is not None and not account.is_current_user
     return not changes_user and spec.working_directory is None and spec.umask is None and not _has_limits(spec)
 
 
@@ -303,49 +327,56 @@ def _has_limits(spec: LaunchSpec) -> bool:
     return bool(spec.rlimits) or spec.control_group is not None
 
 
-def _start(
-    spec: LaunchSpec, account: Account | None, command: list[str], environment: Mapping[str, str], log: int, mark: str
+def _start_on_thread(
+    spec: LaunchSpec,
+    account: UserAccount | None,
+    command: list[str],
+    environment: Mapping[str, str],
+    log: int,
+    environment_tag: str,
 ) -> int:
-    """Start a process on another thread. If it is slow to become its program, it counts as started.
+    """Start a process on another thread. A child that is slow to run exec counts as started.
 
     Raises:
         UnresponsiveError: its directory or program does not answer; the process is killed.
     """
     if bounded.has_late_calls():
         # Each start on a dead mount would take a wait, and leave a process that even SIGKILL may not end.
-        check_paths(spec)
-    if _is_plain(spec, account):
+        require_responsive_paths(spec)
+    if _can_use_posix_spawn(spec, account):
         # `subprocess.Popen` takes three times as long.
-        start = functools.partial(spawning.spawn, command, environment, output=log, defaults=_prepare_once())
+        start = functools.partial(
+            spawning.spawn, command, environment, output=log, default_signals=_prepare_process_for_spawning()
+        )
     else:
-        start = functools.partial(_start_prepared, spec, account, command, environment, log)
-    with branded_children(mark), limit_of_the_user():
-        call = bounded.Call(start)
-        call.wait(bounded.patience_s())
-    while not call.wait(_POLL_S):
-        for pid in spawning.unstarted_children(call.thread_id):
+        start = functools.partial(_start_with_popen, spec, account, command, environment, log)
+    with set_rlimit_tag_for_child(environment_tag), use_original_file_limit():
+        call = bounded.BackgroundCall(start)
+        call.wait(bounded.get_timeout_s())
+    while not call.wait(_POLL_INTERVAL_S):
+        for pid in spawning.list_children_before_exec(call.thread_id):
             try:
-                check_paths(spec)
+                require_responsive_paths(spec)
             except UnresponsiveError:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
                 call.abandon(lambda killed: os.waitpid(killed, 0))
                 raise
-            return call.result() if call.wait(0) else pid
-    return call.result()
+            return call.get_result() if call.wait(0) else pid
+    return call.get_result()
 
 
-def check_paths(spec: LaunchSpec) -> None:
+def require_responsive_paths(spec: LaunchSpec) -> None:
     """Check that the directory, the program and the interpreter of a start answer, whether they exist or not.
 
     Raises:
-        UnresponsiveError: one of them does not.
+        UnresponsiveError: one of them does not answer.
     """
     if spec.working_directory is not None:
-        paths.require_answer(spec.working_directory)
+        paths.require_responsive(spec.working_directory)
     try:
         if spec.executable is not None:
-            missing_interpreter(spec.executable)
+            describe_missing_interpreter(spec.executable)
     except UnresponsiveError:
         raise
     except OSError:
@@ -353,7 +384,7 @@ def check_paths(spec: LaunchSpec) -> None:
 
 
 @functools.cache
-def _prepare_once() -> tuple[int, ...]:
+def _prepare_process_for_spawning() -> tuple[int, ...]:
     """Prepare this process for starting members; return the signals that must have their default effect in them."""
     _keep_descriptors_private()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.
@@ -366,7 +397,7 @@ def _prepare_once() -> tuple[int, ...]:
 
 
 def _keep_descriptors_private() -> None:
-    """Keep the descriptors that this process inherited from its members.
+    """Prevent members from inheriting the descriptors that this process has inherited.
 
     Descriptors that Python opens are private from the start (PEP 446).
     """
@@ -377,17 +408,17 @@ def _keep_descriptors_private() -> None:
         try:
             os.set_inheritable(descriptor, False)  # noqa: FBT003 - positional only
         except OSError as error:
-            # The descriptor that read the folder is among its entries.
+            # The descriptor that read the directory is among its entries.
             if error.errno != errno.EBADF:
                 raise
 
 
-def _start_prepared(
-    spec: LaunchSpec, account: Account | None, command: list[str], environment: Mapping[str, str], log: int
+def _start_with_popen(
+    spec: LaunchSpec, account: UserAccount | None, command: list[str], environment: Mapping[str, str], log: int
 ) -> int:
-    """Start a process with a folder, a umask, a user or limits of its own."""
-    prepare = _preparation(spec, account)
-    switch = account if account is not None and not account.is_own and prepare is None else None
+    """Start a process with a directory, a umask, a user or limits of its own."""
+    prepare = _build_preexec_function(spec, account)
+    switch = account if account is not None and not account.is_current_user and prepare is None else None
     child = subprocess.Popen(
         command,
         stdin=subprocess.DEVNULL,
@@ -408,8 +439,8 @@ def _start_prepared(
     return child.pid
 
 
-def _preparation(spec: LaunchSpec, account: Account | None) -> Callable[[], None] | None:
-    """Return the function that the new process runs before it becomes the program; None without any limits.
+def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Callable[[], None] | None:
+    """Return the function that the new process runs before exec; None if it has no limits.
 
     Only a Python function can set limits there. Set on the running program, they would come after it has read them.
     Set on the supervisor, they would bind the supervisor, hard limits for good. The function also changes the user,
@@ -417,14 +448,14 @@ def _preparation(spec: LaunchSpec, account: Account | None) -> Callable[[], None
     """
     if not _has_limits(spec):
         return None
-    limits = tuple((_limit_number(name), value) for name, value in spec.rlimits)
+    limits = tuple((_get_rlimit_constant(name), value) for name, value in spec.rlimits)
 
     def prepare() -> None:
         if spec.control_group is not None:
-            member_groups.join(Path(spec.control_group))
+            member_groups.join_cgroup(Path(spec.control_group))
         for number, value in limits:
             resource.setrlimit(number, (value, value))
-        if account is not None and not account.is_own:
+        if account is not None and not account.is_current_user:
             os.setgroups(account.groups)
             os.setresgid(account.gid, account.gid, account.gid)
             os.setresuid(account.uid, account.uid, account.uid)
@@ -432,7 +463,7 @@ def _preparation(spec: LaunchSpec, account: Account | None) -> Callable[[], None
     return prepare
 
 
-def _limit_number(name: str) -> int:
+def _get_rlimit_constant(name: str) -> int:
     number: int = getattr(resource, f"RLIMIT_{name.upper()}")
     return number
 
@@ -440,70 +471,70 @@ def _limit_number(name: str) -> int:
 # Why a start failed
 
 
-def _start_fault(spec: LaunchSpec, error: OSError) -> str:
+def _explain_start_error(spec: LaunchSpec, error: OSError) -> str:
     """Return why the system did not start a process; the cause comes first, and the remedy last."""
     resources = {errno.EAGAIN, errno.ENOMEM}
     if error.filename in {None, spec.working_directory} and error.errno not in resources:
-        return _preparation_fault(spec)
+        return _explain_preexec_error(spec)
     path = str(error.filename or spec.executable)
-    if error.errno == errno.ENOENT and os.path.exists(path):  # noqa: PTH110 - Path's raises where a folder may not be entered
-        return _loader_fault(path)
-    return f"{error.strerror}: {path}; {_remedy(path, spec, error.errno)}"
+    if error.errno == errno.ENOENT and os.path.exists(path):  # noqa: PTH110 - Path's raises where a directory may not be entered
+        return _explain_missing_loader(path)
+    return f"{error.strerror}: {path}; {_suggest_remedy(path, spec, error.errno)}"
 
 
-def _loader_fault(path: str) -> str:
-    """Return why the system does not find what has to load a program that exists."""
+def _explain_missing_loader(path: str) -> str:
+    """Explain why an existing program cannot be loaded: its interpreter or its loader is missing."""
     with contextlib.suppress(OSError):
-        if missing := missing_interpreter(path):
+        if missing := describe_missing_interpreter(path):
             return f"{missing}; install that program, or correct the line"
     return f"{path} was built for another system, and its loader does not exist here; build it for this one"
 
 
-def missing_interpreter(path: str) -> str:
-    """Return that the interpreter in the first line of a script does not exist; empty if it does, or there is none.
+def describe_missing_interpreter(path: str) -> str:
+    """Return an error message if a script's `#!` interpreter does not exist, else an empty string.
 
     Raises:
         OSError: the script cannot be read, or it or its interpreter does not answer.
     """
-    first = bounded.read(path, _read_first_line, path)
+    first = bounded.read_with_timeout(path, _read_first_line, path)
     words = first.removeprefix(b"#!").split() if first.startswith(b"#!") else []
-    if not words or bounded.read(interpreter := os.fsdecode(words[0]), _is_there, interpreter):
+    if not words or bounded.read_with_timeout(interpreter := os.fsdecode(words[0]), _exists, interpreter):
         return ""
     return f"there is no program {interpreter}, which the first line of {path} names"
 
 
 def _read_first_line(path: str) -> bytes:
     with paths.open_regular(path) as program:
-        return program.read(_FIRST_LINE).partition(b"\n")[0]
+        return program.read(_MAX_SHEBANG_BYTES).partition(b"\n")[0]
 
 
-def _is_there(path: str) -> bool:
-    bounded.ask_server(path)
-    return os.path.exists(path)  # noqa: PTH110 - Path's raises where a folder may not be entered
+def _exists(path: str) -> bool:
+    bounded.probe_file_system(path)
+    return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered
 
 
-def _preparation_fault(spec: LaunchSpec) -> str:
-    """Return why the preparation of a new process failed: its folder, a limit, or the change of user."""
-    folder = spec.working_directory
-    if folder is not None and not (os.path.isdir(folder) and os.access(folder, os.X_OK)):  # noqa: PTH112 - raises not
-        return f"cannot enter the working directory {folder}; create it, or correct workingDirectory"
+def _explain_preexec_error(spec: LaunchSpec) -> str:
+    """Return why the preparation of a new process failed: its directory, a limit, or the change of user."""
+    directory = spec.working_directory
+    if directory is not None and not (os.path.isdir(directory) and os.access(directory, os.X_OK)):  # noqa: PTH112 - raises not
+        return f"cannot enter the working directory {directory}; create it, or correct workingDirectory"
     for name, value in spec.rlimits:
-        _, highest = resource.getrlimit(_limit_number(name))
+        _, highest = resource.getrlimit(_get_rlimit_constant(name))
         if highest != resource.RLIM_INFINITY and (value == UNLIMITED or value > highest):
             return (
-                f"its limit {name}: {_limit_text(value)} is above the hard limit {highest} of the cluster; lower it, "
+                f"its limit {name}: {_format_limit(value)} is above the hard limit {highest} of the cluster; lower it, "
                 f"or start the cluster with a higher one (systemd: Limit{name.upper()}=)"
             )
-    asked = [f"{name}: {_limit_text(value)}" for name, value in spec.rlimits]
+    asked = [f"{name}: {_format_limit(value)}" for name, value in spec.rlimits]
     asked += [f"user: {spec.user}"] if spec.user is not None else []
     return f"the system refuses {', '.join(asked)}; the cluster lacks the privilege, see capabilities(7)"
 
 
-def _limit_text(limit: int) -> str:
+def _format_limit(limit: int) -> str:
     return "unlimited" if limit == UNLIMITED else str(limit)
 
 
-def _remedy(path: str, spec: LaunchSpec, number: int | None) -> str:
+def _suggest_remedy(path: str, spec: LaunchSpec, number: int | None) -> str:
     match number:
         case errno.ENOENT if os.path.lexists(path):
             return "it is a link to a file that does not exist; correct the link"

@@ -1,7 +1,7 @@
-"""Tells whether the kernel has killed a member for memory: the machine had none left, or its control group.
+"""Detects whether the kernel killed a member because the machine or its cgroup ran out of memory.
 
 A parent only sees SIGKILL. But the kernel counts these kills, for each control group and for the machine, and every
-user can read the numbers. If one has grown since the last look, some process was killed for memory. The kernel's log
+user can read the numbers. If one has grown since the last check, some process was killed for memory. The kernel's log
 says which one, and how much it had. Without access to the log, a process that has just ended by SIGKILL counts as
 killed for memory.
 """
@@ -14,96 +14,99 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from quaestor_actors.adapters.members.processes import UNKNOWN_END, Ending
+from quaestor_actors.adapters.members.processes import UNKNOWN_EXIT_REASON, ProcessExit
 from quaestor_actors.core.member.limits import LAUNCHER_GROUP
 
-_SIGKILL = "killed by SIGKILL"
-_CHILD_KILLED = f"exited with code {128 + 9}"
-"""How a shell ends after the program that it waited for was killed by SIGKILL."""
+_SIGKILL_REASON = "killed by SIGKILL"
+_CHILD_KILLED_REASON = f"exited with code {128 + 9}"
+"""The exit reason of a shell whose child was killed by SIGKILL."""
 _KILOBYTE, _MEGABYTE = 1 << 10, 1 << 20
-_MACHINE = Path("/proc/vmstat")
-_GROUPS = Path("/sys/fs/cgroup")
-_LOG = "/dev/kmsg"
-_LONGEST_RECORD = 8192
-_LOGGED_KILL = re.compile(
+_VMSTAT_FILE = Path("/proc/vmstat")
+_CGROUP_ROOT = Path("/sys/fs/cgroup")
+_KERNEL_LOG = "/dev/kmsg"
+_MAX_RECORD_BYTES = 8192
+_OOM_KILL_PATTERN = re.compile(
     rb"Killed process (\d+) \(.*\) total-vm:\d+kB, anon-rss:(\d+)kB, file-rss:(\d+)kB(?:, shmem-rss:(\d+)kB)?"
 )
-_PIDS_OF_THE_MACHINE = "pid:[4026531836]"
-"""The kernel's log has the pids of this namespace; in a container, processes have others."""
+_ROOT_PID_NAMESPACE = "pid:[4026531836]"
+"""The pid namespace whose pids the kernel's log has. In a container, processes have other pids."""
 
 
-class MemoryKills:
-    """The kills for memory that are known already, and belong to no later end of a process."""
+class OomKillDetector:
+    """Attributes the kernel's out-of-memory kills to members, by counting the kills that it knows already."""
 
     def __init__(self, counter: Path | None = None) -> None:
-        """Begin with the present number.
+        """Start from the current number of kills.
 
         Args:
             counter: a file with a line `oom_kill` and the number; None: the one that counts the fewest processes of
                 others.
         """
-        self._counter = counter or _nearest_counter()
-        self._known = self._count()
+        self._counter_file = counter or _find_kill_counter_file()
+        self._known_kill_count = self._read_kill_count()
 
-    def look(self) -> None:
-        """Forget the kills of other processes. The sooner this follows them, the less they can confuse."""
-        self._known = self._count()
+    def refresh_kill_count(self) -> None:
+        """Treat all kills so far as those of other processes. Frequent calls make wrong attributions rarer."""
+        self._known_kill_count = self._read_kill_count()
 
-    def explained(self, ending: Ending, pid: int) -> Ending:
+    def explain_exit(self, ending: ProcessExit, pid: int) -> ProcessExit:
         """Return how a process ended, with the memory that it had if the kernel has killed it for that."""
-        if ending.reason not in {_SIGKILL, _CHILD_KILLED, UNKNOWN_END} or self._count() <= self._known:
+        if (
+            ending.reason not in {_SIGKILL_REASON, _CHILD_KILLED_REASON, UNKNOWN_EXIT_REASON}
+            or self._read_kill_count() <= self._known_kill_count
+        ):
             return ending
-        logged = _logged_kills()
+        logged = _read_logged_kills()
         peak_bytes, how = ending.peak_bytes, "the machine or its control group had none left"
-        if ending.reason == _CHILD_KILLED:
+        if ending.reason == _CHILD_KILLED_REASON:
             how = f"a process that it had started; {ending.reason}"
         elif logged is not None and pid in logged:
             peak_bytes = logged[pid]
-        elif logged is not None or ending.reason == UNKNOWN_END:
+        elif logged is not None or ending.reason == UNKNOWN_EXIT_REASON:
             return ending
         # Another member may have been killed at the same time, and its end comes next.
-        self._known += 1
+        self._known_kill_count += 1
         size = "" if peak_bytes is None else f" at {peak_bytes / _MEGABYTE:.0f} MB"
         return replace(ending, reason=f"killed for memory{size}: {how}")
 
-    def _count(self) -> int:
+    def _read_kill_count(self) -> int:
         """Return how many processes the kernel has killed for memory; 0 if that is not known."""
         try:
-            text = self._counter.read_bytes()
+            text = self._counter_file.read_bytes()
         except OSError:
             # The control group was removed: this process has been moved to another one.
             return 0
         return int(text.partition(b"\noom_kill ")[2].partition(b"\n")[0] or 0)
 
 
-def _nearest_counter() -> Path:
+def _find_kill_counter_file() -> Path:
     """Return the file that counts the kills in the control group of this process, or else on the whole machine."""
     groups = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::/") for line in groups if line.startswith("0::/")), "")
     # Members with limits are beside the launcher's group, and the parent counts for all of them.
-    events = _GROUPS / own.removesuffix(LAUNCHER_GROUP) / "memory.events"
-    return events if events.exists() else _MACHINE
+    events = _CGROUP_ROOT / own.removesuffix(LAUNCHER_GROUP) / "memory.events"
+    return events if events.exists() else _VMSTAT_FILE
 
 
-def _logged_kills() -> Mapping[int, int] | None:
+def _read_logged_kills() -> Mapping[int, int] | None:
     """Return the bytes of each process that was killed for memory, by pid; None if the log cannot be read here."""
-    if str(Path("/proc/self/ns/pid").readlink()) != _PIDS_OF_THE_MACHINE:
+    if str(Path("/proc/self/ns/pid").readlink()) != _ROOT_PID_NAMESPACE:
         return None
     try:
-        log = os.open(_LOG, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        log = os.open(_KERNEL_LOG, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
         return None
     kills: dict[int, int] = {}
     try:
         while True:
             try:
-                record = os.read(log, _LONGEST_RECORD)
+                record = os.read(log, _MAX_RECORD_BYTES)
             except BrokenPipeError:
                 # This record was overwritten meanwhile; the next call returns the oldest one.
                 continue
             except BlockingIOError:
                 return kills
-            if found := _LOGGED_KILL.search(record):
+            if found := _OOM_KILL_PATTERN.search(record):
                 pid, *kilobytes = (int(number or 0) for number in found.groups())
                 kills[pid] = sum(kilobytes) * _KILOBYTE
     finally:

@@ -17,41 +17,41 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, watched_process
-from quaestor_actors.adapters.machine.open_sockets import open_sockets
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
-from quaestor_actors.adapters.machine.tcp_sockets import listeners
-from quaestor_actors.adapters.members import marks
+from quaestor_actors.adapters.machine.open_sockets import find_open_sockets
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.adapters.machine.tcp_sockets import list_listening_sockets
+from quaestor_actors.adapters.members import environment_tags
 from quaestor_actors.adapters.members.launching import start_process
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import system_calls
 
-MEMBER_VARIABLE = marks.MEMBER_VARIABLE
-find_marked = marks.find_marked
-find_remains = marks.find_remains
-find_tagged = marks.find_tagged
-is_tagged = marks.is_tagged
+MEMBER_VARIABLE = environment_tags.MEMBER_VARIABLE
+find_tagged_processes = environment_tags.find_tagged_processes
+find_remains = environment_tags.find_orphans
+find_tagged = environment_tags.find_tagged_members
+is_tagged = environment_tags.is_tagged_session_leader
 WatchedProcess = watched_process.WatchedProcess
-watch = watched_process.watch
-forget = watched_process.forget
+watch = watched_process.open_pidfd
+forget = watched_process.close_pidfd
 
-UNKNOWN_END = "ended; exit status unknown, as an earlier supervisor had started it"
-"""The reason of an `Ending` of which the kernel has told another process."""
+UNKNOWN_EXIT_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
+"""The reason of a `ProcessExit` whose exit status the kernel has reported to another parent."""
 _KILOBYTE = 1024
 _PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-_WAITING = frozenset({b"R", b"D"})
+_RUNNABLE_OR_BLOCKED_STATES = frozenset({b"R", b"D"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ending:
+class ProcessExit:
     """How a process ended."""
 
     reason: str
-    """For people."""
-    normal: bool
-    """It exited with code 0. False also where the exit code is unknown: the process is not this one's child."""
+    """The reason of the exit, as text for people."""
+    is_normal: bool
+    """Whether it exited with code 0. False if the code is unknown, as the process is not this one's child."""
     peak_bytes: int | None = None
     """The most resident memory that it or one of its children had; None: not known."""
     code: int | None = None
@@ -69,7 +69,7 @@ def spawn(
 
     Args:
         spec: everything that the process is started with.
-        member: the mark in its environment, by which `find_tagged` finds it.
+        member: the tag in its environment, by which `find_tagged` finds it.
         port: stands for `{Port}`.
         environment: the variables that it inherits.
         log_path: a file, to which its output is appended; it survives this process.
@@ -77,14 +77,14 @@ def spawn(
     Raises:
         SpawnError: the process could not be started; nothing is left behind.
     """
-    pid = start_process(spec, mark=member, port=port, environment=environment, log_path=log_path)
-    marks.brand(pid, member)
+    pid = start_process(spec, environment_tag=member, port=port, environment=environment, log_path=log_path)
+    environment_tags.set_rlimit_tag(pid, member)
     return watch_child(pid)
 
 
 def watch_pid(pid: int) -> WatchedProcess | None:
     """Open a descriptor on the live process that has this pid now; None if there is none."""
-    ticks = start_ticks(pid)
+    ticks = read_start_ticks(pid)
     return None if ticks is None else watch(ProcessId(pid=pid, start_ticks=ticks))
 
 
@@ -92,11 +92,11 @@ def watch_child(pid: int) -> WatchedProcess:
     """Open a descriptor on a child of this process that was not reaped yet, dead or alive."""
     pidfd = system_calls.pidfd_open(pid)
     # An unreaped child has its entry in /proc also after its end.
-    _, ticks = proc_stat.stat(pid)
+    _, ticks = proc_stat.read_state_and_start(pid)
     return WatchedProcess(process=ProcessId(pid=pid, start_ticks=ticks), pidfd=pidfd)
 
 
-def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
+def wait_for_exit(watched: WatchedProcess, *, timeout_s: float) -> bool:
     """Wait for a process to end; return whether it did within the time."""
     ready, _, _ = select.select([watched.pidfd], [], [], timeout_s)
     return bool(ready)
@@ -124,8 +124,8 @@ def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
         return
 
 
-def reap(watched: WatchedProcess) -> Ending:
-    """End the rest of an ended member's process group, close its descriptor, and return how it ended."""
+def reap(watched: WatchedProcess) -> ProcessExit:
+    """Kill the rest of an ended member's process group, close its descriptor, and return how it ended."""
     try:
         # While the leader is an unreaped zombie, its pid and with it the group's id cannot belong to another process.
         system_calls.require_child(watched.pidfd)
@@ -135,21 +135,26 @@ def reap(watched: WatchedProcess) -> Ending:
         # A predecessor started it, so the kernel reported its end to another parent. As long as its group has
         # processes, no new process gets the group's id as its pid. So without a live process of this pid, the group is
         # the old one.
-        if start_ticks(watched.process.pid) is None:
+        if read_start_ticks(watched.process.pid) is None:
             signal_group(watched, signal.SIGKILL)
-        return Ending(reason=UNKNOWN_END, normal=False)
+        return ProcessExit(reason=UNKNOWN_EXIT_REASON, is_normal=False)
     finally:
         forget(watched)
     if pid == 0:
-        return Ending(reason="ended", normal=False)
+        return ProcessExit(reason="ended", is_normal=False)
     if (code := os.waitstatus_to_exitcode(status)) >= 0:
-        return Ending(reason=f"exited with code {code}", normal=code == 0, peak_bytes=_peak_bytes(usage), code=code)
-    return Ending(
-        reason=f"killed by {_signal_name(-code)}", normal=False, peak_bytes=_peak_bytes(usage), code=128 - code
+        return ProcessExit(
+            reason=f"exited with code {code}", is_normal=code == 0, peak_bytes=_compute_peak_bytes(usage), code=code
+        )
+    return ProcessExit(
+        reason=f"killed by {_format_signal_name(-code)}",
+        is_normal=False,
+        peak_bytes=_compute_peak_bytes(usage),
+        code=128 - code,
     )
 
 
-def _peak_bytes(usage: resource.struct_rusage) -> int | None:
+def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
     """Return the most memory that a child had; None if that was less than this process has had.
 
     The kernel also counts the memory that the child shared with this process before it became another program.
@@ -158,7 +163,7 @@ def _peak_bytes(usage: resource.struct_rusage) -> int | None:
     return usage.ru_maxrss * _KILOBYTE if usage.ru_maxrss > own else None
 
 
-def _signal_name(number: int) -> str:
+def _format_signal_name(number: int) -> str:
     try:
         return signal.Signals(number).name
     except ValueError:
@@ -168,7 +173,7 @@ def _signal_name(number: int) -> str:
 def rss_bytes(pid: int) -> int | None:
     """Return the resident memory of a process, as roughly as the kernel counts it; None for a zombie or no process."""
     try:
-        resident = int(proc_stat.read(f"/proc/{pid}/statm").split()[1])
+        resident = int(proc_stat.read_small_file(f"/proc/{pid}/statm").split()[1])
     except (FileNotFoundError, ProcessLookupError):
         return None
     return resident * _PAGE_BYTES or None
@@ -177,7 +182,7 @@ def rss_bytes(pid: int) -> int | None:
 def is_stopped(pid: int) -> bool:
     """Return whether a process is suspended (SIGSTOP, Ctrl+Z): it reacts to no signal but SIGKILL and SIGCONT."""
     try:
-        state, _ = proc_stat.stat(pid)
+        state, _ = proc_stat.read_state_and_start(pid)
     except (FileNotFoundError, ProcessLookupError):
         return False
     return state == b"T"
@@ -186,28 +191,28 @@ def is_stopped(pid: int) -> bool:
 def listens_on(process: ProcessId, port: int) -> bool:
     """Return whether a process, or one that it has started, listens on a port; False if this user cannot see that."""
     try:
-        return bool(open_sockets(process, {each.inode for each in listeners(port)}))
+        return bool(find_open_sockets(process, {each.inode for each in list_listening_sockets(port)}))
     except OSError:
         return False
 
 
-def activity_of(process: ProcessId) -> ProcessActivity | None:
+def read_activity(process: ProcessId) -> ProcessActivity | None:
     """Return whether a process works or sleeps at this moment, see proc_pid_stat(5); None if it has ended."""
     try:
         # The command name in parentheses may itself hold spaces and parentheses: count fields after the last one.
-        fields = proc_stat.read(f"/proc/{process.pid}/stat").rpartition(b")")[2].split()
+        fields = proc_stat.read_small_file(f"/proc/{process.pid}/stat").rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
         return None
     if int(fields[19]) != process.start_ticks:
         return None
     return ProcessActivity(
-        processor_s=(int(fields[11]) + int(fields[12])) / _TICKS_PER_S,
-        waits=fields[0] in _WAITING,
+        cpu_s=(int(fields[11]) + int(fields[12])) / _TICKS_PER_S,
+        is_waiting_for_cpu_or_disk=fields[0] in _RUNNABLE_OR_BLOCKED_STATES,
         is_blocked=fields[0] == b"D",
-        queued_s=proc_stat.queued_s(f"/proc/{process.pid}"),
+        queued_s=proc_stat.read_run_queue_wait_s(f"/proc/{process.pid}"),
     )
 
 
-def awake_s() -> float:
-    """Return how long this process has had something to do since its start, as `ProcessActivity` counts it."""
-    return time.process_time() + proc_stat.queued_s("/proc/self")
+def measure_own_busy_s() -> float:
+    """Return the seconds this process has run or waited for a CPU, as `ProcessActivity` counts them."""
+    return time.process_time() + proc_stat.read_run_queue_wait_s("/proc/self")

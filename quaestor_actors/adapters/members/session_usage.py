@@ -1,4 +1,4 @@
-"""Measures the processor time and the memory of members, from /proc; see proc_pid_stat(5).
+"""Measures the CPU time and the memory of members, from /proc; see proc_pid_stat(5).
 
 Each member leads a session of its own. All processes in that session count as the member.
 """
@@ -13,31 +13,31 @@ from dataclasses import dataclass
 from quaestor_actors.adapters.machine import proc_stat
 
 MIN_PERIOD_S = 0.3
-"""Over shorter periods the kernel's ticks of 10 ms make processor time too coarse."""
+"""The shortest period to measure. Below it, the kernel's ticks of 10 ms make CPU time too coarse."""
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Usage:
+class SessionUsage:
     """The usage of all processes in one session together."""
 
     cpu_percent: float | None
-    """Percent of one processor since the last measurement; None: this is the first one."""
+    """Percent of one CPU since the last measurement; None: this is the first one."""
     memory_bytes: int
     """Resident memory; memory that processes share counts for each of them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Process:
+class _ProcessSample:
     pid: int
     session: int
     start_ticks: int
-    """It identifies the process together with the pid, because pids are reused."""
+    """The start time, which identifies the process together with the pid, because pids are reused."""
     cpu_ticks: int
     children_ticks: int
-    """The time of its children that have ended, with that of theirs."""
+    """The CPU time of its children that have ended, including that of their children."""
     resident_pages: int
 
 
@@ -52,35 +52,37 @@ class UsageMeter:
         """
         self._clock = clock
         self._measured_at: float | None = None
-        self._ticks: dict[tuple[int, int], int] = {}
-        self._cpu: dict[int, float] = {}
+        self._ticks_by_process: dict[tuple[int, int], int] = {}
+        self._cpu_percent_by_pid: dict[int, float] = {}
 
-    def measure(self, pids: Iterable[int]) -> dict[int, Usage]:
+    def measure(self, pids: Iterable[int]) -> dict[int, SessionUsage]:
         """Return the usage of these processes' sessions, without those that have ended."""
-        processes = list(_processes())
-        members = _by_session(pids, processes)
-        self._measure_time(members, processes)
+        processes = list(_sample_processes())
+        members = _group_by_session(pids, processes)
+        self._measure_cpu_percent(members, processes)
         return {
-            pid: Usage(
-                cpu_percent=self._cpu.get(pid),
+            pid: SessionUsage(
+                cpu_percent=self._cpu_percent_by_pid.get(pid),
                 memory_bytes=_PAGE_BYTES * sum(process.resident_pages for process in found),
             )
             for pid, found in members.items()
             if found
         }
 
-    def _measure_time(self, members: dict[int, list[_Process]], processes: Iterable[_Process]) -> None:
+    def _measure_cpu_percent(
+        self, members: dict[int, list[_ProcessSample]], processes: Iterable[_ProcessSample]
+    ) -> None:
         now = self._clock()
         period_s = None if self._measured_at is None else now - self._measured_at
         if period_s is not None and period_s < MIN_PERIOD_S:
             return
-        before, self._measured_at = self._ticks, now
+        before, self._measured_at = self._ticks_by_process, now
         # Also of other processes: one of them may be a member the next time.
-        self._ticks = {(each.pid, each.start_ticks): each.cpu_ticks for each in processes}
+        self._ticks_by_process = {(each.pid, each.start_ticks): each.cpu_ticks for each in processes}
         if period_s is None:
             return
         # A new process has used all of its time since the last measurement.
-        self._cpu = {
+        self._cpu_percent_by_pid = {
             pid: sum(each.cpu_ticks - before.get((each.pid, each.start_ticks), 0) for each in found)
             * (100 / _TICKS_PER_S / period_s)
             for pid, found in members.items()
@@ -88,35 +90,35 @@ class UsageMeter:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Total:
-    """The processor time and memory of all processes in one session together."""
+class SessionTotal:
+    """The CPU time and memory of all processes in one session together."""
 
     cpu_s: float
-    """Processor time. It never decreases."""
+    """The CPU time in seconds. It never decreases."""
     memory_bytes: int
     """Resident memory; memory that processes share counts for each of them."""
 
 
 class UsageTotals:
-    """Adds up the processor time of sessions, also that of children that have ended."""
+    """Adds up the CPU time of sessions, also that of children that have ended."""
 
     def __init__(self) -> None:
         """Begin without any measurement."""
-        self._counted: dict[int, tuple[int, int]] = {}
-        """By leader: the ticks of its session when it was last measured, and those that have vanished before."""
+        self._ticks_by_leader: dict[int, tuple[int, int]] = {}
+        """By leader pid: its session's ticks at the last measurement, and the ticks lost with ended processes."""
 
-    def measure(self, pids: Iterable[int]) -> dict[int, Total]:
+    def measure(self, pids: Iterable[int]) -> dict[int, SessionTotal]:
         """Return the totals of these processes' sessions, without those that have ended."""
-        found = {pid: members for pid, members in _by_session(pids, _processes()).items() if members}
+        found = {pid: members for pid, members in _group_by_session(pids, _sample_processes()).items() if members}
         counted = {}
         for pid, members in found.items():
             ticks = sum(each.cpu_ticks + each.children_ticks for each in members)
-            before, vanished = self._counted.get(pid, (0, 0))
+            before, vanished = self._ticks_by_leader.get(pid, (0, 0))
             # A process takes its time with it if no member of the session has waited for it.
             counted[pid] = (ticks, vanished + max(0, before - ticks))
-        self._counted = counted
+        self._ticks_by_leader = counted
         return {
-            pid: Total(
+            pid: SessionTotal(
                 cpu_s=sum(counted[pid]) / _TICKS_PER_S,
                 memory_bytes=_PAGE_BYTES * sum(each.resident_pages for each in members),
             )
@@ -124,9 +126,9 @@ class UsageTotals:
         }
 
 
-def _by_session(pids: Iterable[int], processes: Iterable[_Process]) -> dict[int, list[_Process]]:
+def _group_by_session(pids: Iterable[int], processes: Iterable[_ProcessSample]) -> dict[int, list[_ProcessSample]]:
     """Return the processes in the session of each of these leaders."""
-    members: dict[int, list[_Process]] = {pid: [] for pid in pids}
+    members: dict[int, list[_ProcessSample]] = {pid: [] for pid in pids}
     for process in processes:
         # An adopted foreign process may be in the session of another program.
         leader = process.pid if process.pid in members else process.session
@@ -135,17 +137,17 @@ def _by_session(pids: Iterable[int], processes: Iterable[_Process]) -> dict[int,
     return members
 
 
-def _processes() -> Iterator[_Process]:
+def _sample_processes() -> Iterator[_ProcessSample]:
     for entry in os.scandir("/proc"):
         if not entry.name.isdigit():
             continue
         try:
             # The command name in parentheses may itself hold spaces and parentheses.
-            fields = proc_stat.read(f"/proc/{entry.name}/stat").rpartition(b")")[2].split()
+            fields = proc_stat.read_small_file(f"/proc/{entry.name}/stat").rpartition(b")")[2].split()
         except (FileNotFoundError, ProcessLookupError, PermissionError):
             # It has just ended, or it is another user's and /proc is mounted with hidepid=noaccess.
             continue
-        yield _Process(
+        yield _ProcessSample(
             pid=int(entry.name),
             session=int(fields[3]),
             start_ticks=int(fields[19]),

@@ -1,4 +1,4 @@
-"""Finds the times of a member's lines in the notes of `adapters.output.write_times`."""
+"""Finds the times of a member's lines in the offset index of `adapters.output.write_times`."""
 
 from __future__ import annotations
 
@@ -10,111 +10,120 @@ from math import inf
 from os import stat_result
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.output.write_times import (
     CLOCK_STEP_S,
-    LONGEST_PAUSE_S,
-    TICK_S,
-    Marks,
-    Source,
-    read_notes,
-    read_source,
-    this_boot,
-    times_path,
+    MAX_CHECK_GAP_S,
+    MIN_TIME_STEP_S,
+    IndexHeader,
+    OffsetIndex,
+    build_index_path,
+    read_boot_id_prefix,
+    read_index_file,
+    read_index_header,
 )
 
 
 class LineTimes:
-    """The times of the lines in one log file, in seconds since the epoch by the present clock."""
+    """The times of the lines in one log file, in seconds since the epoch by the current clock."""
 
     def __init__(
-        self, notes: tuple[Source, Marks] | None, log: stat_result, *, is_live: bool, is_watched: bool
+        self, times_record: tuple[IndexHeader, OffsetIndex] | None, log: stat_result, *, is_live: bool, is_watched: bool
     ) -> None:
-        """Take the notes of a file.
+        """Build the times from the offset index of a file.
 
         Args:
-            notes: of the file; None: there are none, as for logs of earlier versions.
+            times_record: the file's offset index; None: there is none, as for logs of earlier versions.
             log: the file's status.
             is_live: whether a member may still write to it; otherwise it was rotated.
-            is_watched: whether a supervisor looks at it now.
+            is_watched: whether a supervisor watches it now.
         """
-        self._booted, marks = _by_present_clock(notes)
-        if is_live and marks.sizes[-1] > log.st_size:
+        self._boot_time, offset_index = _align_with_current_clock(times_record)
+        if is_live and offset_index.sizes[-1] > log.st_size:
             # The log was emptied in this second.
-            marks = Marks(marks.times[:1], marks.sizes[:1])
-        self._times, self._sizes = marks.times, marks.sizes
-        noted = marks.sizes[-1]
-        if noted > log.st_size:
+            offset_index = OffsetIndex(offset_index.times[:1], offset_index.sizes[:1])
+        self._times, self._sizes = offset_index.times, offset_index.sizes
+        indexed_size = offset_index.sizes[-1]
+        if indexed_size > log.st_size:
             # The file was far too long, and its rotation has kept only the end.
-            self._sizes = array("Q", [max(0, each - noted + log.st_size) for each in self._sizes])
-        elif noted < log.st_size:
-            self._add_last(log, is_seen=notes is not None and (is_watched or not is_live), is_live=is_live)
+            self._sizes = array("Q", [max(0, each - indexed_size + log.st_size) for each in self._sizes])
+        elif indexed_size < log.st_size:
+            self._add_unindexed_tail(
+                log, was_watched=times_record is not None and (is_watched or not is_live), is_live=is_live
+            )
 
-    def _add_last(self, log: stat_result, *, is_seen: bool, is_live: bool) -> None:
-        """Add what was written after the last mark."""
+    def _add_unindexed_tail(self, log: stat_result, *, was_watched: bool, is_live: bool) -> None:
+        """Add an entry for the bytes that were written after the last entry of the index."""
         before = self._times[-1]
-        at = max(log.st_mtime - self._booted, before + TICK_S)
-        if is_seen and not is_live and at - before > LONGEST_PAUSE_S:
+        at = max(log.st_mtime - self._boot_time, before + MIN_TIME_STEP_S)
+        if was_watched and not is_live and at - before > MAX_CHECK_GAP_S:
             # This came during the rotation, and somebody has touched the file since.
-            at = before + TICK_S
-        if not is_seen and at - before > LONGEST_PAUSE_S:
+            at = before + MIN_TIME_STEP_S
+        if not was_watched and at - before > MAX_CHECK_GAP_S:
             self._times.append(at)
             self._sizes.append(log.st_size - 1)
         self._times.append(at)
         self._sizes.append(log.st_size)
 
-    def period(self, since: float | None, until: float | None) -> tuple[int, int]:
-        """Return after which offset the lines end that were written in a period, and the offset of their last end.
+    def find_offset_range(self, since: float | None, until: float | None) -> tuple[int, int]:
+        """Return the two offsets between which the lines end that were written in a period.
 
         Lines whose time is not known are among them if they may be of that period. If it is not even known when the
         first of them was written, they are not.
         """
-        first = 0 if since is None else bisect_left(self._times, since - self._booted)
-        last = len(self._times) if until is None else bisect_right(self._times, until - self._booted)
-        if first and self._is_unseen(first) and self._times[first - 1] == -inf:
+        first = 0 if since is None else bisect_left(self._times, since - self._boot_time)
+        last = len(self._times) if until is None else bisect_right(self._times, until - self._boot_time)
+        if first and self._is_time_unknown(first) and self._times[first - 1] == -inf:
             first += 1
-        if last and self._is_unseen(last) and self._times[last - 1] > -inf:
+        if last and self._is_time_unknown(last) and self._times[last - 1] > -inf:
             last += 1
         return self._sizes[first - 1] if first else 0, self._sizes[last - 1] if last else 0
 
-    def pieces(self, offset: int, data: bytes) -> Iterator[tuple[float | None, bytes]]:
+    def split_by_time(self, offset: int, data: bytes) -> Iterator[tuple[float | None, bytes]]:
         """Cut a part of the file into pieces, each with the time of the lines that end in it."""
         place, begin = bisect_left(self._sizes, offset + 1), 0
         while begin < len(data):
             end = self._sizes[place] - offset if place < len(self._sizes) else len(data)
-            at = None if self._is_unseen(place) else self._times[min(place, len(self._times) - 1)] + self._booted
+            at = (
+                None
+                if self._is_time_unknown(place)
+                else self._times[min(place, len(self._times) - 1)] + self._boot_time
+            )
             yield at, data[begin:end]
             begin, place = end, place + 1
 
-    def _is_unseen(self, place: int) -> bool:
-        """Return whether no supervisor looked when the lines before a mark were written."""
+    def _is_time_unknown(self, place: int) -> bool:
+        """Return whether no supervisor was watching when the lines before an index entry were written."""
         return place + 1 < len(self._times) and self._times[place] == self._times[place + 1]
 
 
-def times_of(log: Path, file: Path, status: stat_result, names: Iterable[Path], *, is_watched: bool) -> LineTimes:
+def load_line_times(
+    log: Path, file: Path, status: stat_result, names: Iterable[Path], *, is_watched: bool
+) -> LineTimes:
     """Return the times of the lines in a log, or in a rotated file of it.
 
     Args:
         log: the path of the log.
         file: the path of the log or of the rotated file.
         status: of that file.
-        names: the paths of the log and all its rotated files, whose notes may have been left behind by a renaming.
-        is_watched: whether a supervisor looks at the log now.
+        names: the paths of the log and all its rotated files, whose offset indexes may have been left behind by a
+            renaming.
+        is_watched: whether a supervisor watches the log now.
     """
-    own = times_path(file)
-    for notes in (own, *(times_path(name) for name in names if name != file)):
-        source = read_source(notes)
+    own = build_index_path(file)
+    for times_file in (own, *(build_index_path(name) for name in names if name != file)):
+        source = read_index_header(times_file)
         if source is not None and source.inode == status.st_ino:
-            return LineTimes(read_notes(notes), status, is_live=file == log, is_watched=is_watched)
+            return LineTimes(read_index_file(times_file), status, is_live=file == log, is_watched=is_watched)
     return LineTimes(None, status, is_live=file == log, is_watched=is_watched)
 
 
-def _by_present_clock(notes: tuple[Source, Marks] | None) -> tuple[float, Marks]:
-    """Return the time of the boot from which the marks count, and the marks."""
-    booted = time.time() - boot_clock()
-    if notes is None:
-        return booted, Marks(array("d", [-inf]), array("Q", [0]))
-    source, marks = notes
+def _align_with_current_clock(times_record: tuple[IndexHeader, OffsetIndex] | None) -> tuple[float, OffsetIndex]:
+    """Return the time of the boot from which the index's times count, and the offset index."""
+    booted = time.time() - read_boot_clock()
+    if times_record is None:
+        return booted, OffsetIndex(array("d", [-inf]), array("Q", [0]))
+    source, offset_index = times_record
     # Do not follow every small correction of the clock: a line has the same time at each reading.
-    has_moved = source.boot == this_boot() and abs(booted - source.booted) > CLOCK_STEP_S
-    return booted if has_moved else source.booted, marks
+    has_moved = source.boot_id_prefix == read_boot_id_prefix() and abs(booted - source.boot_time) > CLOCK_STEP_S
+    return booted if has_moved else source.boot_time, offset_index

@@ -10,51 +10,51 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO
 
-from quaestor_actors.adapters.output.line_times import LineTimes, times_of
-from quaestor_actors.adapters.output.rotation import numbered
+from quaestor_actors.adapters.output.line_times import LineTimes, load_line_times
+from quaestor_actors.adapters.output.rotation import build_rotated_path
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 
 _BLOCK_BYTES = 65536
-"""A command may read the logs of a thousand members at the same time."""
-LONGEST_LINE = 16 << 20
+"""The bytes to read at a time. A command may read the logs of a thousand members at once."""
+MAX_LINE_BYTES = 16 << 20
 
-LinesOfATime = tuple[float | None, list[bytes]]
+TimedLines = tuple[float | None, list[bytes]]
 """When lines were written, in seconds since the epoch, or None if that is not known; and the lines."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WantedLines:
+class LineQuery:
     """Which lines of a log are wanted, rotated files included."""
 
     count: int | None = None
-    """So many of the last ones; None: all."""
+    """The number of lines to read from the end; None: all."""
     end: int | None = None
     """The offset in the log at which to stop; None: at its end."""
-    at_most: int | None = None
+    max_bytes: int | None = None
     """A limit in bytes. If there is more, one byte more is read, and the first line may lack its beginning."""
     since: float | None = None
-    """Leave out earlier lines. In seconds since the epoch."""
+    """The time before which lines are left out, in seconds since the epoch."""
     until: float | None = None
-    """Leave out later lines."""
-    has_times: bool = False
+    """The time after which lines are left out, in seconds since the epoch."""
+    includes_times: bool = False
     """Whether the lines' times are wanted, too."""
     is_watched: bool = True
-    """Whether a supervisor looks after the log now."""
-    longest_line: int = LONGEST_LINE
-    """In bytes. A longer line is returned in parts."""
-    at_once: int = _BLOCK_BYTES
+    """Whether a supervisor watches the log now."""
+    max_line_bytes: int = MAX_LINE_BYTES
+    """The maximum length of a line in bytes. A longer line is returned in parts."""
+    block_bytes: int = _BLOCK_BYTES
     """How many bytes are read at a time, and held until their lines are taken."""
 
     @property
     def needs_times(self) -> bool:
-        """Whether somebody must look for the times."""
-        return self.has_times or self.since is not None or self.until is not None
+        """Whether the times of the lines must be looked up."""
+        return self.includes_times or self.since is not None or self.until is not None
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
-    """A part of an open file."""
+class _FileRange:
+    """A range of bytes in an open file."""
 
     file: BinaryIO
     begin: int
@@ -62,17 +62,19 @@ class _Part:
     times: LineTimes | None
 
 
-def lines_in_order(path: Path, wanted: WantedLines) -> Iterator[LinesOfATime]:
+def read_lines_in_order(path: Path, wanted: LineQuery) -> Iterator[TimedLines]:
     """Yield the wanted lines of a log, the oldest first.
 
     Raises:
         OperationError: a file cannot be read.
     """
     with ExitStack() as files:
-        yield from _lines_in(_pieces(path, _parts(path, wanted, files), wanted.at_once), wanted.longest_line)
+        yield from _split_into_lines(
+            _read_timed_pieces(path, _find_file_ranges(path, wanted, files), wanted.block_bytes), wanted.max_line_bytes
+        )
 
 
-def inode_of(path: Path) -> int | None:
+def read_inode(path: Path) -> int | None:
     """Return the inode of a file; None: there is none."""
     try:
         return path.stat().st_ino
@@ -80,50 +82,54 @@ def inode_of(path: Path) -> int | None:
         return None
 
 
-def _parts(path: Path, wanted: WantedLines, files: ExitStack) -> list[_Part]:
+def _find_file_ranges(path: Path, wanted: LineQuery, files: ExitStack) -> list[_FileRange]:
     """Return the parts that have the wanted lines, the oldest first."""
-    found: list[_Part] = []
-    missing, room = wanted.count, None if wanted.at_most is None else wanted.at_most + 1
-    names = list(_with_rotated(path))
+    found: list[_FileRange] = []
+    missing, remaining_bytes = wanted.count, None if wanted.max_bytes is None else wanted.max_bytes + 1
+    names = list(_iter_log_and_rotated_files(path))
     for name in names:
-        if missing == 0 or room == 0:
+        if missing == 0 or remaining_bytes == 0:
             break
         try:
             file = files.enter_context(paths.open_regular(name))
             status = os.fstat(file.fileno())
-            times = times_of(path, name, status, names, is_watched=wanted.is_watched) if wanted.needs_times else None
-            first, last = _period(file, status.st_size, times, wanted)
+            times = (
+                load_line_times(path, name, status, names, is_watched=wanted.is_watched) if wanted.needs_times else None
+            )
+            first, last = _find_period_offsets(file, status.st_size, times, wanted)
             last = last if wanted.end is None or name != path else min(wanted.end, last)
             # The very last byte ends the last line. Do not count it as the end of an earlier one.
-            begin, missing = _beginning(file, first, last if found else last - 1, missing)
+            begin, missing = _find_tail_start(file, first, last if found else last - 1, missing)
         except FileNotFoundError:
             break
         except OSError as error:
-            raise unreadable(name, error) from error
-        if room is not None:
-            begin = max(begin, last - room)
-            room -= max(0, last - begin)
+            raise build_read_error(name, error) from error
+        if remaining_bytes is not None:
+            begin = max(begin, last - remaining_bytes)
+            remaining_bytes -= max(0, last - begin)
         if begin < last:
-            found.append(_Part(file, begin, last, times))
+            found.append(_FileRange(file, begin, last, times))
         if first > 0:
             # All other files are older.
             break
     return found[::-1]
 
 
-def _period(file: BinaryIO, size: int, times: LineTimes | None, wanted: WantedLines) -> tuple[int, int]:
+def _find_period_offsets(file: BinaryIO, size: int, times: LineTimes | None, wanted: LineQuery) -> tuple[int, int]:
     """Return the offsets between which a file has the lines of the wanted period."""
     if times is None or (wanted.since is None and wanted.until is None):
         return 0, size
-    begin, end = times.period(wanted.since, wanted.until)
+    begin, end = times.find_offset_range(wanted.since, wanted.until)
     # A line belongs to the time of its end.
-    return begin if begin >= size else _line_begin(file, begin), end if end >= size else _line_begin(file, end)
+    return begin if begin >= size else _find_line_start(file, begin), end if end >= size else _find_line_start(
+        file, end
+    )
 
 
-def _line_begin(file: BinaryIO, offset: int) -> int:
-    """Return where the line begins that goes on at an offset."""
+def _find_line_start(file: BinaryIO, offset: int) -> int:
+    """Return the start of the line that contains an offset."""
     end = offset
-    while end > 0 and offset - end < LONGEST_LINE:
+    while end > 0 and offset - end < MAX_LINE_BYTES:
         begin = max(0, end - _BLOCK_BYTES)
         file.seek(begin)
         if (line_end := file.read(end - begin).rfind(b"\n")) >= 0:
@@ -132,8 +138,8 @@ def _line_begin(file: BinaryIO, offset: int) -> int:
     return end
 
 
-def _beginning(file: BinaryIO, first: int, end: int, missing: int | None) -> tuple[int, int | None]:
-    """Return where the last `missing` lines between two offsets begin, and how many lines there are too few."""
+def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) -> tuple[int, int | None]:
+    """Return where the last `missing` lines between two offsets begin, and how many are still missing."""
     if missing is None:
         return first, None
     while end > first:
@@ -147,35 +153,37 @@ def _beginning(file: BinaryIO, first: int, end: int, missing: int | None) -> tup
     return first, missing
 
 
-def _pieces(path: Path, parts: Iterable[_Part], at_once: int) -> Iterator[tuple[float | None, bytes]]:
+def _read_timed_pieces(
+    path: Path, parts: Iterable[_FileRange], block_bytes: int
+) -> Iterator[tuple[float | None, bytes]]:
     """Yield the content of the parts in pieces, each with the time of the lines that end in it."""
-    rotated = inode_of(numbered(path, 1))
+    rotated = read_inode(build_rotated_path(path, 1))
     for part in parts:
-        for offset, data in _blocks(path, part, rotated, at_once):
+        for offset, data in _read_blocks(path, part, rotated, block_bytes):
             if part.times is None:
                 yield None, data
             else:
-                yield from part.times.pieces(offset, data)
+                yield from part.times.split_by_time(offset, data)
 
 
-def _blocks(path: Path, part: _Part, rotated: int | None, at_once: int) -> Iterator[tuple[int, bytes]]:
+def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes: int) -> Iterator[tuple[int, bytes]]:
     """Yield the content of a part with its offsets, also if the log is rotated meanwhile.
 
     Args:
         path: of the log.
         part: of the log or of a rotated file.
         rotated: the inode that the newest rotated file had at the beginning.
-        at_once: the greatest length of a piece, in bytes.
+        block_bytes: the greatest length of a piece, in bytes.
     """
     offset, file, is_live = part.begin, part.file, part.file.name == str(path)
     with ExitStack() as opened:
         try:
             file.seek(offset)
-            while data := file.read(min(at_once, part.end - offset)):
-                if is_live and inode_of(numbered(path, 1)) != rotated:
+            while data := file.read(min(block_bytes, part.end - offset)):
+                if is_live and read_inode(build_rotated_path(path, 1)) != rotated:
                     # The log was emptied, so this data may be newer.
                     is_live = False
-                    if (moved := _moved(path, rotated)) is None:
+                    if (moved := _find_rotated_copy(path, rotated)) is None:
                         return
                     file = opened.enter_context(moved.open("rb"))
                     file.seek(offset)
@@ -183,22 +191,22 @@ def _blocks(path: Path, part: _Part, rotated: int | None, at_once: int) -> Itera
                 yield offset, data
                 offset += len(data)
         except OSError as error:
-            raise unreadable(Path(part.file.name), error) from error
+            raise build_read_error(Path(part.file.name), error) from error
 
 
-def _moved(path: Path, rotated: int | None) -> Path | None:
-    """Return the rotated file with what the log had when the newest rotated file was another one; None: it is gone."""
-    for name in _with_rotated(path):
-        if name != path and inode_of(_next(path, name)) == rotated:
+def _find_rotated_copy(path: Path, rotated: int | None) -> Path | None:
+    """Return the file into which the log was rotated after the file with the inode `rotated`; None: gone."""
+    for name in _iter_log_and_rotated_files(path):
+        if name != path and read_inode(_get_next_older_path(path, name)) == rotated:
             return name
     return None
 
 
-def _next(path: Path, rotated: Path) -> Path:
-    return numbered(path, int(rotated.name.rpartition(".")[2]) + 1)
+def _get_next_older_path(path: Path, rotated: Path) -> Path:
+    return build_rotated_path(path, int(rotated.name.rpartition(".")[2]) + 1)
 
 
-def _lines_in(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[LinesOfATime]:
+def _split_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[TimedLines]:
     at: float | None = None
     begun: list[bytes] = []
     length = 0
@@ -216,15 +224,15 @@ def _lines_in(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Ite
         yield at, [b"".join(begun)]
 
 
-def _with_rotated(path: Path) -> Iterator[Path]:
+def _iter_log_and_rotated_files(path: Path) -> Iterator[Path]:
     """Yield a file and its rotated files, the newest first."""
     yield path
     for number in count(1):
-        if not (file := numbered(path, number)).exists():
+        if not (file := build_rotated_path(path, number)).exists():
             return
         yield file
 
 
-def unreadable(file: Path, error: OSError) -> OperationError:
+def build_read_error(file: Path, error: OSError) -> OperationError:
     """Return the error for a file that cannot be read."""
     return OperationError(f"cannot read {file}: {error.strerror}")

@@ -11,47 +11,47 @@ from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 
-from quaestor_actors.adapters.output.log_parts import WantedLines, inode_of, lines_in_order, unreadable
-from quaestor_actors.adapters.output.rotation import numbered
-from quaestor_actors.core.crossing import Crossing
-from quaestor_actors.core.member.last_error import error_in
+from quaestor_actors.adapters.output.log_parts import LineQuery, build_read_error, read_inode, read_lines_in_order
+from quaestor_actors.adapters.output.rotation import build_rotated_path
+from quaestor_actors.core.member.last_error import find_error_line
+from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import bounded, paths
 
 TimedLine = tuple[float | None, bytes]
 """When a line was written, in seconds since the epoch, or None if that is not known; and the line."""
 
 _BLOCK_BYTES = 65536
-AT_ONCE = 4 << 20
-"""One call reads at most so much of a file; the next calls read the rest."""
-_LONGEST_REST = 1 << 20
-"""An unfinished line is held back up to this length; it may travel to another host and back."""
-_LONGEST_ROTATION_S = 5.0
-"""After this time, a rotation has certainly emptied the file."""
+MAX_READ_BYTES = 4 << 20
+"""The maximum bytes that one call reads of a file; the next calls read the rest."""
+_MAX_PARTIAL_LINE_BYTES = 1 << 20
+"""The length up to which an unfinished line is held back. It may travel to another host and back."""
+_MAX_ROTATION_S = 5.0
+"""The seconds after which a rotation has certainly emptied the file."""
 _TAIL_BYTES = 8192
-"""`last_words` reads so much of the end of a file."""
+"""The number of bytes that `read_log_excerpt` reads from the end of a file."""
 _STACK_BYTES = 32768
-"""`last_error` reads so much of it: an error may stand above a long stack."""
-_LONGEST_LINE = 4000
-"""So many characters of a line are read."""
-_SHOWN_CHARS = 500
-"""The status of thousands of members that fail must fit into one message."""
-_LINES_OF_OTHERS = 10
-"""So many lines of another process may follow an error in a shared file."""
+"""The number of bytes that `read_last_error` reads from the end: an error may be above a long stack trace."""
+_MAX_LINE_CHARS = 4000
+"""The maximum number of characters that are read of a line."""
+_MAX_EXCERPT_CHARS = 500
+"""The maximum length of an excerpt. The status of thousands of failing members must fit one message."""
+_MAX_FOREIGN_LINES = 10
+"""The maximum number of another process's lines that may follow an error in a shared file."""
 _SEPARATOR = " | "
-_CUT = "…"
+_ELLIPSIS = "…"
 _TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
 """Colours, titles and other sequences of ECMA-48."""
-_UNREADABLE = re.compile("\ufffd{2,}")
+_REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
 
 
 @lru_cache(maxsize=4096)
-def log_path(directory: Path, member_id: str) -> Path:
+def build_log_path(directory: Path, member_id: str) -> Path:
     """Return the path of a member's log file."""
     return directory / f"{member_id.replace('/', '-')}.log"
 
 
-def log_paths(directory: Path) -> dict[str, Path]:
-    """Return the paths of all log files in a folder by their members, also by former members."""
+def find_log_paths(directory: Path) -> dict[str, Path]:
+    """Return the log files in a directory by member id, including those of previous members."""
     found: dict[str, Path] = {}
     for path in directory.glob("*-*.log"):
         agent, _, position = path.stem.rpartition("-")
@@ -60,13 +60,13 @@ def log_paths(directory: Path) -> dict[str, Path]:
     return dict(sorted(found.items(), key=lambda item: (item[0].rpartition("/")[0], int(item[0].rpartition("/")[2]))))
 
 
-def last_words(
+def read_log_excerpt(
     path: Path,
     *,
     since: int,
     until: int | None = None,
     count: int = 3,
-    max_chars: int = _SHOWN_CHARS,
+    max_chars: int = _MAX_EXCERPT_CHARS,
     separator: str = _SEPARATOR,
     mask: Callable[[str], str] = str,
 ) -> str:
@@ -88,19 +88,19 @@ def last_words(
     Returns:
         The lines, oldest first; empty if there are none or the file cannot be read.
     """
-    pieces = _end_of(path, since, until, _TAIL_BYTES)
+    pieces = _try_read_tail(path, since, until, _TAIL_BYTES)
     # Hundreds of members may end together, so this handles only the lines that will be shown.
-    cleaned = (_printable(mask(_cut(piece, _LONGEST_LINE))) for piece in reversed(pieces) if piece)
-    shown = (mask(line) for line in cleaned if line.strip(_CUT))
-    return _joined(list(islice(shown, count)), max_chars, separator)
+    cleaned = (_make_printable(mask(_truncate_line(piece, _MAX_LINE_CHARS))) for piece in reversed(pieces) if piece)
+    masked_lines = (mask(line) for line in cleaned if line.strip(_ELLIPSIS))
+    return _join_lines(list(islice(masked_lines, count)), max_chars, separator)
 
 
-def last_error(
+def read_last_error(
     path: Path,
     *,
     since: int,
     until: int | None = None,
-    max_chars: int = _SHOWN_CHARS,
+    max_chars: int = _MAX_EXCERPT_CHARS,
     is_shared: bool = False,
     mask: Callable[[str], str] = str,
 ) -> str:
@@ -108,65 +108,66 @@ def last_error(
 
     Args:
         path: the file.
-        since: its size when the writer started, as for `last_words`.
+        since: its size when the writer started, as for `read_log_excerpt`.
         until: its size when the writer ended, likewise.
         max_chars: the maximum length of the result.
         is_shared: whether another process writes to the same file. Its lines may follow the error.
-        mask: as for `last_words`.
+        mask: as for `read_log_excerpt`.
     """
     lines = [
-        _TERMINAL_SEQUENCE.sub("", _cut(line, _LONGEST_LINE)) for line in _end_of(path, since, until, _STACK_BYTES)
+        _TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
+        for line in _try_read_tail(path, since, until, _STACK_BYTES)
     ]
-    error = error_in(lines)
-    for foreign in range(1, min(len(lines), _LINES_OF_OTHERS + 1) if is_shared and not error else 0):
-        if error := error_in(lines[:-foreign]):
+    error = find_error_line(lines)
+    for foreign in range(1, min(len(lines), _MAX_FOREIGN_LINES + 1) if is_shared and not error else 0):
+        if error := find_error_line(lines[:-foreign]):
             break
-    return _joined([mask(_printable(mask(error)))], max_chars)
+    return _join_lines([mask(_make_printable(mask(error)))], max_chars)
 
 
-def _end_of(path: Path, since: int, until: int | None, at_most: int) -> list[str]:
+def _try_read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
     """Return the last lines that were written to a file between two sizes; none if it cannot be read."""
     try:
-        return bounded.read(path, _read_end, path, since, until, at_most)
+        return bounded.read_with_timeout(path, _read_tail, path, since, until, max_bytes)
     except OSError:
         return []
 
 
-def _read_end(path: Path, since: int, until: int | None, at_most: int) -> list[str]:
+def _read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
     with paths.open_regular(path) as file:
         size = os.fstat(file.fileno()).st_size
         end = size if until is None else min(size, until)
         begin = since if since <= end else 0
-        start = max(begin, end - at_most)
+        start = max(begin, end - max_bytes)
         file.seek(start)
         text = file.read(end - start).decode(errors="replace")
     pieces = text.replace("\r", "\n").split("\n")
     # The beginning of the first line was not read.
     if start == begin:
         return pieces
-    return pieces[1:] if len(pieces) > 1 else [_CUT + pieces[0]]
+    return pieces[1:] if len(pieces) > 1 else [_ELLIPSIS + pieces[0]]
 
 
-def _cut(line: str, max_chars: int) -> str:
-    """Return the beginning of a long line with an ellipsis, by which a mask knows that a secret may go on."""
-    return line if len(line) <= max_chars else line[: max_chars - len(_CUT)] + _CUT
+def _truncate_line(line: str, max_chars: int) -> str:
+    """Return the beginning of a long line with an ellipsis, by which a mask knows that a secret may continue."""
+    return line if len(line) <= max_chars else line[: max_chars - len(_ELLIPSIS)] + _ELLIPSIS
 
 
-def _printable(text: str) -> str:
+def _make_printable(text: str) -> str:
     plain = _TERMINAL_SEQUENCE.sub("", text)
     if not plain.isprintable():
         plain = "".join(char if char.isprintable() else " " for char in plain)
-    return " ".join(_UNREADABLE.sub("\ufffd", plain).split())
+    return " ".join(_REPLACEMENT_CHARACTER_RUN.sub("\ufffd", plain).split())
 
 
-def _joined(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR) -> str:
+def _join_lines(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR) -> str:
     """Join as many of the last lines as fit. The very last is shortened if it does not fit."""
     if not newest_first:
         return ""
     joined = newest_first[0]
     if len(joined) > max_chars:
-        end = (max_chars - len(_CUT)) // 2
-        joined = _cut(joined, max_chars - end) + joined[len(joined) - end :]
+        end = (max_chars - len(_ELLIPSIS)) // 2
+        joined = _truncate_line(joined, max_chars - end) + joined[len(joined) - end :]
     for line in newest_first[1:]:
         longer = line + separator + joined
         if len(longer) > max_chars:
@@ -175,13 +176,15 @@ def _joined(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR
     return joined
 
 
-def last_lines(path: Path, wanted: int | None, *, end: int | None = None, at_most: int | None = None) -> list[bytes]:
-    """Return all lines of `last_output` as one list, which must fit into memory."""
-    return [line for lines in last_output(path, wanted, end=end, at_most=at_most) for line in lines]
+def read_last_lines(
+    path: Path, wanted: int | None, *, end: int | None = None, max_bytes: int | None = None
+) -> list[bytes]:
+    """Return all lines of `iter_last_line_batches` as one list, which must fit into memory."""
+    return [line for lines in iter_last_line_batches(path, wanted, end=end, max_bytes=max_bytes) for line in lines]
 
 
-def last_output(
-    path: Path, wanted: int | None, *, end: int | None = None, at_most: int | None = None
+def iter_last_line_batches(
+    path: Path, wanted: int | None, *, end: int | None = None, max_bytes: int | None = None
 ) -> Iterator[list[bytes]]:
     """Yield the last lines of a file and its rotated files, the oldest first, in batches.
 
@@ -189,18 +192,18 @@ def last_output(
         path: the file.
         wanted: how many lines; None: all.
         end: the offset in the file at which to stop; None: at its end.
-        at_most: a limit in bytes. If there is more, one byte more than that is read, and the first line may lack its
+        max_bytes: a limit in bytes. If there is more, one byte more than that is read, and the first line may lack its
             beginning.
 
     Raises:
         OperationError: a file cannot be read.
     """
-    return (lines for _, lines in lines_in_order(path, WantedLines(count=wanted, end=end, at_most=at_most)))
+    return (lines for _, lines in read_lines_in_order(path, LineQuery(count=wanted, end=end, max_bytes=max_bytes)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OutputPosition(Crossing):
-    """A reader's position. Another process can go on from there, also on another host."""
+class OutputPosition(WireMessage):
+    """A reader's position in a log. Another process can continue from there, also on another host."""
 
     offset: int
     rotated: int | None
@@ -209,7 +212,7 @@ class OutputPosition(Crossing):
     """The beginning of an unfinished line."""
     is_rotating: bool = False
     rotated_end: int = 0
-    """How much of the newest rotated file was read."""
+    """The number of bytes that were read of the newest rotated file."""
 
 
 class OutputFollower:
@@ -219,67 +222,73 @@ class OutputFollower:
     in an older file if there were several rotations. It misses only lines that were deleted before it came there.
     """
 
-    def __init__(self, path: Path, position: OutputPosition | None = None, *, at_once: int = AT_ONCE) -> None:
+    def __init__(
+        self, path: Path, position: OutputPosition | None = None, *, max_read_bytes: int = MAX_READ_BYTES
+    ) -> None:
         """Begin after the last whole line that the file has now, or continue from a position.
 
         Args:
             path: the file.
             position: of another follower.
-            at_once: how many bytes one call reads at most of a file; the next calls read the rest.
+            max_read_bytes: how many bytes one call reads at most of a file; the next calls read the rest.
         """
         self._path = path
-        self._rotated_path = numbered(path, 1)
-        self._at_once = at_once
+        self._rotated_path = build_rotated_path(path, 1)
+        self._max_read_bytes = max_read_bytes
         if position is None:
             rotated = self._rotated_path
-            position = OutputPosition(offset=_end_of_lines(path), rotated=inode_of(rotated), rotated_end=_size(rotated))
-        self.begin = position.offset
+            position = OutputPosition(
+                offset=_find_end_of_last_line(path), rotated=read_inode(rotated), rotated_end=_read_size(rotated)
+            )
+        self.start_offset = position.offset
         self.position = position
         """The position from which another follower can continue."""
         self.is_behind = False
         """Whether the last call left something to read."""
-        self.has_missed = False
+        self.has_missed_lines = False
         """Whether lines are missing before those that the last call has returned."""
         self.written_at = 0.0
         """The time of the last write that the last call has found, in seconds since the epoch."""
 
-    def added(self) -> list[bytes]:
+    def read_new_lines(self) -> list[bytes]:
         """Return the new lines. An unfinished line stays for the next call."""
         at = self.position
-        self.has_missed = False
+        self.has_missed_lines = False
         data, offset, rotated_end = at.rest, at.offset, at.rotated_end
-        # While a rotation goes on, the newest rotated file has no name for a moment.
-        rotated = inode_of(self._rotated_path) or at.rotated
+        # During a rotation, the newest rotated file has no name for a moment.
+        rotated = read_inode(self._rotated_path) or at.rotated
         # A user has renamed the file, and `OutputFile` has restored its name: the content is in a copy now.
-        is_back = at.rotated is not None and rotated != at.rotated == inode_of(self._path)
-        if is_back and not at.is_rotating:
+        is_name_restored = at.rotated is not None and rotated != at.rotated == read_inode(self._path)
+        if is_name_restored and not at.is_rotating:
             # This call may have come before the copy was complete.
             self.position = replace(at, is_rotating=True)
             return []
         if rotated != at.rotated:
-            number, is_gone = (1, False) if is_back else self._number_of(at)
+            number, is_gone = (1, False) if is_name_restored else self._find_rotation_number(at)
             if is_gone:
-                # Go on with the oldest content that is certainly new.
-                self.position = OutputPosition(offset=0, rotated=inode_of(numbered(self._path, max(2, number))))
-                self.has_missed = self.is_behind = True
+                # Continue with the oldest content that is certainly new.
+                self.position = OutputPosition(
+                    offset=0, rotated=read_inode(build_rotated_path(self._path, max(2, number)))
+                )
+                self.has_missed_lines = self.is_behind = True
                 return []
             if number > 1:
-                return self._lines_of_older(number, at)
-            is_over = is_back or self._was_emptied()
-            begin = rotated_end if is_back else offset
-            missed = _read(self._rotated_path, begin, at_most=self._at_once)
+                return self._read_from_older_file(number, at)
+            is_over = is_name_restored or self._was_emptied()
+            begin = rotated_end if is_name_restored else offset
+            missed = _read_at_offset(self._rotated_path, begin, max_bytes=self._max_read_bytes)
             data += missed
-            if len(missed) == self._at_once or not is_over:
-                self.is_behind = len(missed) == self._at_once
-                return self._part_of_rotated(data, begin + len(missed), is_back=is_back)
+            if len(missed) == self._max_read_bytes or not is_over:
+                self.is_behind = len(missed) == self._max_read_bytes
+                return self._consume_rotated_part(data, begin + len(missed), is_name_restored=is_name_restored)
             offset, rotated_end = 0, begin + len(missed)
-        elif _size(self._path) < offset:
+        elif _read_size(self._path) < offset:
             # The file was truncated without a copy of its content.
             offset = 0
-        new = _read(self._path, offset, at_most=self._at_once)
-        self.written_at = _written_at(self._path)
-        self.is_behind = len(new) == self._at_once
-        lines, rest = self._whole_lines(data + new)
+        new = _read_at_offset(self._path, offset, max_bytes=self._max_read_bytes)
+        self.written_at = _read_mtime(self._path)
+        self.is_behind = len(new) == self._max_read_bytes
+        lines, rest = self._split_whole_lines(data + new)
         self.position = OutputPosition(offset=offset + len(new), rotated=rotated, rest=rest, rotated_end=rotated_end)
         return lines
 
@@ -289,55 +298,57 @@ class OutputFollower:
             copy = self._rotated_path.stat()
         except FileNotFoundError:
             return False
-        if _size(self._path) < copy.st_size:
+        if _read_size(self._path) < copy.st_size:
             return True
         # A busy member has soon written as much again. Before, the file begins with the content of the copy.
         begin = max(0, copy.st_size - _TAIL_BYTES)
-        ends = {_read(path, begin, at_most=copy.st_size - begin) for path in (self._path, self._rotated_path)}
-        return len(ends) > 1 or time.time() - copy.st_ctime > _LONGEST_ROTATION_S
+        ends = {
+            _read_at_offset(path, begin, max_bytes=copy.st_size - begin) for path in (self._path, self._rotated_path)
+        }
+        return len(ends) > 1 or time.time() - copy.st_ctime > _MAX_ROTATION_S
 
-    def _number_of(self, at: OutputPosition) -> tuple[int, bool]:
-        """Return the number of the rotated file with the content in which a position is, and whether that is gone."""
+    def _find_rotation_number(self, at: OutputPosition) -> tuple[int, bool]:
+        """Return the number of the rotated file that a position is in now, and whether that content is gone."""
         number = 1
-        while (older := inode_of(numbered(self._path, number + 1))) not in {None, at.rotated}:
+        while (older := read_inode(build_rotated_path(self._path, number + 1))) not in {None, at.rotated}:
             number += 1
         # A reader may have got some lines that the copy lacks.
-        is_shorter = _size(numbered(self._path, number)) + _LONGEST_REST < at.offset
+        is_shorter = _read_size(build_rotated_path(self._path, number)) + _MAX_PARTIAL_LINE_BYTES < at.offset
         return number, is_shorter or (number > 1 and older != at.rotated)
 
-    def _lines_of_older(self, number: int, at: OutputPosition) -> list[bytes]:
-        """Return lines of a file that was rotated more than once. The next call reads on there, or in the next file."""
-        path = numbered(self._path, number)
-        new, inode = _read(path, at.offset, at_most=self._at_once), inode_of(path)
+    def _read_from_older_file(self, number: int, at: OutputPosition) -> list[bytes]:
+        """Return lines of a file that was rotated more than once. The next call continues after them."""
+        path = build_rotated_path(self._path, number)
+        new, inode = _read_at_offset(path, at.offset, max_bytes=self._max_read_bytes), read_inode(path)
         self.is_behind = True
-        if self._number_of(at) != (number, False):
+        if self._find_rotation_number(at) != (number, False):
             # The files were renamed meanwhile.
             return []
-        self.written_at = _written_at(path)
-        lines, rest = self._whole_lines(at.rest + new)
-        if len(new) == self._at_once:
+        self.written_at = _read_mtime(path)
+        lines, rest = self._split_whole_lines(at.rest + new)
+        if len(new) == self._max_read_bytes:
             self.position = replace(at, offset=at.offset + len(new), rest=rest)
         else:
             self.position = OutputPosition(offset=0, rotated=inode, rest=rest)
         return lines
 
-    def _part_of_rotated(self, data: bytes, end: int, *, is_back: bool) -> list[bytes]:
-        """Return the lines of a part of the newest rotated file; the next call reads on there."""
-        self.written_at = _written_at(self._rotated_path)
-        lines, rest = self._whole_lines(data)
+    def _consume_rotated_part(self, data: bytes, end: int, *, is_name_restored: bool) -> list[bytes]:
+        """Return the lines of a part of the newest rotated file; the next call continues after them."""
+        self.written_at = _read_mtime(self._rotated_path)
+        lines, rest = self._split_whole_lines(data)
         at = replace(self.position, rest=rest, is_rotating=True)
-        self.position = replace(at, rotated_end=end) if is_back else replace(at, offset=end)
+        self.position = replace(at, rotated_end=end) if is_name_restored else replace(at, offset=end)
         return lines
 
-    def _whole_lines(self, data: bytes) -> tuple[list[bytes], bytes]:
+    def _split_whole_lines(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Return the whole lines, and the beginning of an unfinished one."""
         whole, end, rest = data.rpartition(b"\n")
-        if len(rest) > min(self._at_once, _LONGEST_REST):
+        if len(rest) > min(self._max_read_bytes, _MAX_PARTIAL_LINE_BYTES):
             whole, end, rest = whole + end + rest, b"\n", b""
         return whole.split(b"\n") if end else [], rest
 
 
-def _written_at(path: Path) -> float:
+def _read_mtime(path: Path) -> float:
     now = time.time()
     try:
         return min(path.stat().st_mtime, now)
@@ -345,27 +356,27 @@ def _written_at(path: Path) -> float:
         return now
 
 
-def _size(path: Path) -> int:
+def _read_size(path: Path) -> int:
     try:
         return path.stat().st_size
     except FileNotFoundError:
         return 0
 
 
-def _end_of_lines(path: Path) -> int:
-    size = _size(path)
+def _find_end_of_last_line(path: Path) -> int:
+    size = _read_size(path)
     begin = max(0, size - _BLOCK_BYTES)
-    data = _read(path, begin)
+    data = _read_at_offset(path, begin)
     # Do not wait for the end of a line that is longer than a block.
     return begin + (data.rfind(b"\n") + 1 if b"\n" in data or not begin else len(data))
 
 
-def _read(path: Path, offset: int, *, at_most: int = AT_ONCE) -> bytes:
+def _read_at_offset(path: Path, offset: int, *, max_bytes: int = MAX_READ_BYTES) -> bytes:
     try:
         with paths.open_regular(path) as file:
             file.seek(offset)
-            return file.read(at_most)
+            return file.read(max_bytes)
     except FileNotFoundError:
         return b""
     except OSError as error:
-        raise unreadable(path, error) from error
+        raise build_read_error(path, error) from error

@@ -1,4 +1,4 @@
-"""The standard error of quaestor's own processes, for lines that must not hold them up.
+"""A standard error for quaestor's own processes that never blocks them.
 
 It may be a pipe whose reader has stopped, a terminal after Ctrl+S, or a file on a disk that does not answer.
 """
@@ -15,11 +15,11 @@ from typing import TextIO, cast
 
 from quaestor_actors.util import bounded
 
-MOST_WAITING = 10_000
+MAX_PENDING_TEXTS = 10_000
 """The number of texts that wait while nothing can be written. Older ones are dropped."""
 
 
-def without_blocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
+def wrap_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
     """Return a stream that writes each text at once, or as soon as possible. It ignores a closed or full file.
 
     Args:
@@ -30,37 +30,41 @@ def without_blocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: 
         stream.fileno()
     except (AttributeError, io.UnsupportedOperation):
         return stream
-    return cast("TextIO", _Output(stream, keep_file))
+    return cast("TextIO", _NonBlockingStream(stream, keep_file))
 
 
-class _Output(io.TextIOBase):
+class _NonBlockingStream(io.TextIOBase):
     def __init__(self, stream: TextIO, keep_file: Callable[[], None]) -> None:
         self._stream = stream
         self._keep_file = keep_file
-        self._waiting: deque[str] = deque(maxlen=MOST_WAITING)
-        self._is_writing = threading.Lock()
+        self._pending_texts: deque[str] = deque(maxlen=MAX_PENDING_TEXTS)
+        self._writer_lock = threading.Lock()
         self._pid = os.getpid()
 
     def write(self, text: str, /) -> int:
         """Write a text, with one system call if possible: several processes may write to the same file."""
         if self._pid != os.getpid():
             # The parent writes what waited at the fork.
-            self._waiting, self._is_writing, self._pid = deque(maxlen=MOST_WAITING), threading.Lock(), os.getpid()
-        self._waiting.append(text)
-        if self._is_writing.acquire(blocking=False):
-            bounded.Call(self._write_waiting).wait(bounded.patience_s())
+            self._pending_texts, self._writer_lock, self._pid = (
+                deque(maxlen=MAX_PENDING_TEXTS),
+                threading.Lock(),
+                os.getpid(),
+            )
+        self._pending_texts.append(text)
+        if self._writer_lock.acquire(blocking=False):
+            bounded.BackgroundCall(self._write_pending_texts).wait(bounded.get_timeout_s())
         return len(text)
 
-    def _write_waiting(self) -> None:
+    def _write_pending_texts(self) -> None:
         while True:
             try:
                 self._keep_file()
-                while self._waiting:
-                    self._write_now(self._waiting.popleft())
+                while self._pending_texts:
+                    self._write_now(self._pending_texts.popleft())
                 self._keep_file()
             finally:
-                self._is_writing.release()
-            if not self._waiting or not self._is_writing.acquire(blocking=False):
+                self._writer_lock.release()
+            if not self._pending_texts or not self._writer_lock.acquire(blocking=False):
                 return
 
     def _write_now(self, text: str) -> None:

@@ -1,4 +1,4 @@
-"""The rotation of members' log files. The member does not notice: it keeps its file open, and goes on appending to it.
+"""Rotates members' log files. A member does not notice: it keeps its file open and keeps appending.
 
 A member writes its file itself, so that its output survives the supervisor. The file contains nothing but its output.
 """
@@ -14,32 +14,32 @@ from quaestor_actors.errors import QuaestorError
 from quaestor_actors.util import paths
 from quaestor_actors.util.bounded import NO_ANSWER
 
-PRIVATE = 0o600
-WRITE = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+PRIVATE_MODE = 0o600
+WRITE_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 """The flags to open a file in the log directory. It follows no link, and a pipe of that name does not block it."""
-_LEAST_KEPT = 1_000_000
-"""At least so many bytes of each rotated file are kept, however small the limit is."""
-_PASSES = 16
-_MOST_CAUGHT_UP = 16 << 20
-"""Two limits of `catch_up`: it would never end for a process that writes as fast as the copy."""
+_MIN_KEPT_BYTES = 1_000_000
+"""The minimum bytes of each rotated file that are kept, however small the limit is."""
+_MAX_CATCH_UP_PASSES = 16
+_MAX_CATCH_UP_BYTES = 16 << 20
+"""The limits of `copy_new_output`, which would never end for a process that writes as fast as the copy."""
 
 
 class LogRotationError(QuaestorError):
-    """A member's log could not be rotated. The member goes on writing to the same file, and no output is lost."""
+    """A member's log could not be rotated. The member keeps writing to the same file, and no output is lost."""
 
     def __init__(self, path: Path, cause: str) -> None:
-        """Take the file and the system's error message."""
+        """Store the file and the system's error message."""
         remedy = "; free some space and let this user write to its directory, or lower maxBytes or files"
         super().__init__(f"cannot rotate {path}: {cause}{'' if cause == NO_ANSWER else remedy}")
         self.path = path
         self.cause = cause
 
     def __reduce__(self) -> tuple[type[LogRotationError], tuple[Path, str]]:
-        """Cross process borders with the fields, not with the text."""
+        """Pickle the error by its fields, not by its text."""
         return type(self), (self.path, self.cause)
 
 
-def size(path: Path) -> int:
+def read_file_size(path: Path) -> int:
     """Return the size of a file in bytes; 0 if it is missing or inaccessible."""
     try:
         return paths.stat(path).st_size
@@ -48,7 +48,7 @@ def size(path: Path) -> int:
 
 
 def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
-    """Move the content of a file of at least `max_bytes` into `NAME.1`, the former `NAME.1` to `NAME.2`, and so on.
+    """Move the content of a file of at least `max_bytes` into `NAME.1`, the previous `NAME.1` to `NAME.2`, and so on.
 
     A live process has the file open for appending, so the file itself is only truncated. Output that comes during the
     copy is copied, too. Output is lost only between the read that finds the end of the file and the truncation, which
@@ -71,7 +71,7 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
         LogRotationError: no space, no permission, or a symbolic link. The file is unchanged, but the oldest rotated
             file may already be deleted, to make room.
     """
-    if not 0 < max_bytes <= size(path):
+    if not 0 < max_bytes <= read_file_size(path):
         return False
     try:
         source = os.open(path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -80,9 +80,9 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
                 return False
             if files > 0:
                 # One more than there are files, because each is a little larger than the limit.
-                most = (files + 1) * max(max_bytes, _LEAST_KEPT)
-                _move_content(path, source, files, most=most)
-                _forget_oldest(path, files, most=most)
+                max_total_bytes = (files + 1) * max(max_bytes, _MIN_KEPT_BYTES)
+                _move_content(path, source, files, max_total_bytes=max_total_bytes)
+                _delete_oldest_files(path, files, max_total_bytes=max_total_bytes)
             os.ftruncate(source, 0)
         finally:
             os.close(source)
@@ -91,28 +91,28 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
     return True
 
 
-def _move_content(path: Path, source: int, files: int, *, most: int) -> None:
-    """Copy the last `most` bytes of the file to `NAME.1`, with all output that comes until this returns."""
+def _move_content(path: Path, source: int, files: int, *, max_total_bytes: int) -> None:
+    """Copy the last `max_total_bytes` bytes of the file to `NAME.1`, with all output that comes until this returns."""
     unfinished = path.with_name(f"{path.name}.new")
-    _make_room(path, files)
-    copy = os.open(unfinished, WRITE | os.O_CREAT | os.O_TRUNC, PRIVATE)
+    _empty_oldest_file(path, files)
+    copy = os.open(unfinished, WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
     try:
         try:
-            copied = copy_content(source, copy, max(0, os.fstat(source).st_size - most))
+            copied = copy_content(source, copy, max(0, os.fstat(source).st_size - max_total_bytes))
         except OSError:
             unfinished.unlink()
             raise
         for number in range(files - 1, 0, -1):
-            _if_there(numbered(path, number).replace, numbered(path, number + 1))
-        unfinished.replace(numbered(path, 1))
+            _call_if_file_exists(build_rotated_path(path, number).replace, build_rotated_path(path, number + 1))
+        unfinished.replace(build_rotated_path(path, 1))
         # This comes last, so that the caller truncates the file right after the read that finds its end.
-        catch_up(source, copy, copied)
+        copy_new_output(source, copy, copied)
     finally:
         os.close(copy)
 
 
 def copy_content(source: int, target: int, offset: int = 0) -> int:
-    """Append the present content of a file, from an offset on, to another file; return the offset of its end.
+    """Append the current content of a file, from an offset on, to another file; return the offset of its end.
 
     The kernel copies.
     """
@@ -122,42 +122,42 @@ def copy_content(source: int, target: int, offset: int = 0) -> int:
     return offset
 
 
-def catch_up(source: int, target: int, offset: int) -> None:
-    """Append the output that came since. Each pass copies up to the end that the file has by then."""
-    end = offset + _MOST_CAUGHT_UP
-    for _ in range(_PASSES):
+def copy_new_output(source: int, target: int, offset: int) -> None:
+    """Append the output that was written after an offset. Each pass copies up to the file's current end."""
+    end = offset + _MAX_CATCH_UP_BYTES
+    for _ in range(_MAX_CATCH_UP_PASSES):
         count = os.sendfile(target, source, offset, end - offset)
         if count == 0:
             return
         offset += count
 
 
-def _forget_oldest(path: Path, files: int, *, most: int) -> None:
-    """Delete the oldest rotated files until all together have at most `most` bytes; the newest stays."""
-    kept = sum(size(numbered(path, number)) for number in range(1, files + 1))
+def _delete_oldest_files(path: Path, files: int, *, max_total_bytes: int) -> None:
+    """Delete the oldest rotated files until all together have at most `max_total_bytes` bytes; the newest stays."""
+    kept = sum(read_file_size(build_rotated_path(path, number)) for number in range(1, files + 1))
     for number in range(files, 1, -1):
-        if kept <= most:
+        if kept <= max_total_bytes:
             return
-        kept -= size(numbered(path, number))
-        _if_there(numbered(path, number).unlink)
+        kept -= read_file_size(build_rotated_path(path, number))
+        _call_if_file_exists(build_rotated_path(path, number).unlink)
 
 
-def _make_room(path: Path, oldest: int) -> None:
+def _empty_oldest_file(path: Path, oldest: int) -> None:
     """Empty the oldest rotated file before the copy, which may need its space, and delete those beyond the limit."""
     # It is replaced later. If it were deleted now, the new file would get its inode, and readers could not tell the two
     # apart.
-    _if_there(os.truncate, numbered(path, oldest), 0)
+    _call_if_file_exists(os.truncate, build_rotated_path(path, oldest), 0)
     number = oldest + 1
-    while _if_there(numbered(path, number).unlink):
+    while _call_if_file_exists(build_rotated_path(path, number).unlink):
         number += 1
 
 
-def numbered(path: Path, number: int) -> Path:
+def build_rotated_path(path: Path, number: int) -> Path:
     """Return the path of a rotated file; 1 is the newest."""
     return path.with_name(f"{path.name}.{number}")
 
 
-def _if_there(action: Callable[..., object], *arguments: object) -> bool:
+def _call_if_file_exists(action: Callable[..., object], *arguments: object) -> bool:
     try:
         action(*arguments)
     except FileNotFoundError:

@@ -1,11 +1,12 @@
-"""Notes the times at which a member wrote its output.
+"""Records the times at which a member wrote its output.
 
-A member writes straight into its log, so nothing sees its lines pass. But its supervisor looks at the size of the log
-every second, or every fourth one while the member is quiet. After a write it notes the new size, and the time of the
-last write, in a hidden file beside the log. `adapters.output.line_times` finds the time of a line there.
+A member writes straight into its log, so nothing sees its lines pass. But its supervisor checks the size of the log
+every second, or every fourth one while the member is quiet. After a write it records the new size, and the time of the
+last write, in the offset index: a hidden file beside the log. `adapters.output.line_times` finds the time of a line
+there.
 
-Times count from the machine's boot, so nothing is wrong after the clock was set. The notes name the log by its inode,
-so they belong to the same content after anyone has renamed it.
+Times count from the machine's boot, so nothing is wrong after the clock was set. The index names the log by its inode,
+so it belongs to the same content after anyone has renamed it.
 """
 
 from __future__ import annotations
@@ -20,83 +21,85 @@ from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
-from quaestor_actors.adapters.output.rotation import PRIVATE, WRITE, numbered
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
+from quaestor_actors.adapters.output.rotation import PRIVATE_MODE, WRITE_FLAGS, build_rotated_path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-LONGEST_PAUSE_S = 10.0
-"""A supervisor looks at each log more often. If none has looked for so long, only the last line has a time."""
-_MARK = struct.Struct("=dQ")
-"""A time in seconds since the boot, and the size of the log after the last write until then."""
+MAX_CHECK_GAP_S = 10.0
+"""The longest normal gap between two checks of a log. After a longer one only the last line has a time."""
+_INDEX_ENTRY = struct.Struct("=dQ")
+"""The layout of an entry: a time in seconds since the boot, and the size of the log at that time."""
 _HEADER = struct.Struct("=Qd16s")
 """The inode of the log, the time of the boot in seconds since the epoch, and the beginning of the boot's id."""
-_LEAST_MARKS = 1024
-_BYTES_PER_MARK = 512
-_MOST_MARKS = 16384
-"""The notes may have a thirtieth of the size of their log, but always 16 kB, and never more than 256 kB."""
-_SPREAD = 1024
+_MIN_ENTRY_LIMIT = 1024
+_LOG_BYTES_PER_ENTRY = 512
+_MAX_ENTRY_LIMIT = 16384
+"""The limits of an index's size: a thirtieth of its log, but at least 16 kB and at most 256 kB."""
+_THINNING_SPREAD = 1024
 CLOCK_STEP_S = 0.5
-"""If the clock has moved by more since the boot, somebody has set it."""
-TICK_S = 1e-6
-"""Only marks of a pair have the same time."""
+"""The shift of the boot time, in seconds, above which the wall clock counts as having been set."""
+MIN_TIME_STEP_S = 1e-6
+"""The minimum time between two entries. Only the two entries of a pair have the same time."""
 
 
-def times_path(log: Path) -> Path:
-    """Return the path of the notes of a log, or of a rotated one."""
+def build_index_path(log: Path) -> Path:
+    """Return the path of the offset index of a log, or of a rotated log."""
     return log.with_name(f".{log.name}.times")
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
-    """What the times in a file of notes refer to."""
+class IndexHeader:
+    """The header of an offset index: the log and the boot that its times refer to."""
 
     inode: int
-    """Of the log."""
-    booted: float
+    """The inode of the log."""
+    boot_time: float
     """The time of the boot from which the times count, in seconds since the epoch."""
-    boot: bytes
+    boot_id_prefix: bytes
 
-    def written(self) -> bytes:
-        """Return the beginning of the file."""
-        return _HEADER.pack(self.inode, self.booted, self.boot)
+    def to_bytes(self) -> bytes:
+        """Return the header as it is stored in the file."""
+        return _HEADER.pack(self.inode, self.boot_time, self.boot_id_prefix)
 
 
 @dataclass(slots=True)
-class Marks:
-    """The marks of a log: the lines that end after one size, and not after the next one, have the next one's time.
+class OffsetIndex:
+    """The sizes that a log had at certain times. Lines that end between two sizes have the later time.
 
-    The first mark has the size 0, and a time before all lines; minus infinity if it is not known when the log began.
-    Two marks with the same time enclose lines that no supervisor has seen in time: they were written at that time or
-    before.
+    A line that ends exactly at a size has that entry's time. The first entry has the size 0, and a time before all
+    lines; minus infinity if it is not known when the log began. Two entries with the same time enclose lines that no
+    supervisor has seen in time: they were written at that time or before.
     """
 
     times: array[float]
-    """In seconds since the boot. They never go back."""
+    """The time of each entry in seconds since the boot. The times never decrease."""
     sizes: array[int]
 
-    def written(self) -> bytes:
-        """Return the marks as they are in the file."""
-        data = bytearray(len(self.times) * _MARK.size)
+    def to_bytes(self) -> bytes:
+        """Return the entries as they are stored in the file."""
+        data = bytearray(len(self.times) * _INDEX_ENTRY.size)
         memoryview(data).cast("d")[0::2] = memoryview(self.times)
         memoryview(data).cast("Q")[1::2] = memoryview(self.sizes)
         return bytes(data)
 
-    def thinned(self, now: float, most: int) -> Marks:
-        """Return at most so many of the marks. The older a line is, the less exact its time becomes."""
-        share = 2 / most
-        while len(kept := self._places(now, share)) > most and share < 1:
+    def thin_out(self, now: float, max_entries: int) -> OffsetIndex:
+        """Return a copy with at most `max_entries` entries. Older lines get less exact times."""
+        share = 2 / max_entries
+        while len(kept := self._select_positions_to_keep(now, share)) > max_entries and share < 1:
             share *= 1.3
-        kept = kept[-most:]
-        return Marks(array("d", [self.times[each] for each in kept]), array("Q", [self.sizes[each] for each in kept]))
+        kept = kept[-max_entries:]
+        return OffsetIndex(
+            array("d", [self.times[each] for each in kept]), array("Q", [self.sizes[each] for each in kept])
+        )
 
-    def _places(self, now: float, share: float) -> list[int]:
-        """Return the places of marks without which a time would be wrong by more than this share of its age."""
+    def _select_positions_to_keep(self, now: float, share: float) -> list[int]:
+        """Return the positions of the entries needed to keep each time's error within `share` of its age."""
         times, last = self.times, len(self.times) - 1
         kept, following, is_pair = [last], times[last], False
         for place in range(last - 1, 0, -1):
             at, before = times[place], times[place - 1]
-            # Neither a mark of a pair is left out, nor the one before it.
+            # Neither an entry of a pair is left out, nor the entry before it.
             was_pair, is_pair = is_pair, at == times[place + 1]
             if following - before > share * (now - at) or is_pair or was_pair or at == before:
                 kept.append(place)
@@ -105,241 +108,246 @@ class Marks:
         return kept[::-1]
 
 
-def read_source(notes: Path) -> Source | None:
-    """Return what a file of notes refers to; None: there is none, or it cannot be read."""
+def read_index_header(index_file: Path) -> IndexHeader | None:
+    """Return the header of an index file; None if the file is missing or cannot be read."""
     try:
-        with paths.open_regular(notes) as file:
-            return _source_in(file.read(_HEADER.size))
+        with paths.open_regular(index_file) as file:
+            return _parse_header(file.read(_HEADER.size))
     except OSError:
         return None
 
 
-def read_notes(notes: Path) -> tuple[Source, Marks] | None:
-    """Return all that is in a file of notes; None: there is none, or it cannot be read."""
+def read_index_file(index_file: Path) -> tuple[IndexHeader, OffsetIndex] | None:
+    """Return the header and all entries of an index file; None if it is missing or cannot be read."""
     try:
-        data = paths.read_regular(notes)
+        data = paths.read_regular(index_file)
     except OSError:
         return None
-    source, count = _source_in(data), (len(data) - _HEADER.size) // _MARK.size
+    source, count = _parse_header(data), (len(data) - _HEADER.size) // _INDEX_ENTRY.size
     if source is None or count == 0:
         return None
-    body = data[_HEADER.size : _HEADER.size + count * _MARK.size]
+    body = data[_HEADER.size : _HEADER.size + count * _INDEX_ENTRY.size]
     times, sizes = array("d", body)[0::2], array("Q", body)[1::2]
     while len(sizes) > 1 and sizes[-1] == 0:
-        # The machine lost its power before the disk had these marks.
+        # The machine lost its power before the disk had these entries.
         del times[-1], sizes[-1]
-    return source, Marks(times, sizes)
+    return source, OffsetIndex(times, sizes)
 
 
-def _end_of(notes: Path) -> tuple[Source, int, tuple[float, int]] | None:
-    """Return what a file of notes refers to, the number of marks, and the last one; None: there are none.
+def _read_last_entry(index_file: Path) -> tuple[IndexHeader, int, tuple[float, int]] | None:
+    """Return an index file's header, its number of entries and its last entry; None if it has none.
 
-    A supervisor may take over a thousand members at once, so it does not read all their marks.
+    A supervisor may adopt a thousand members at once, so it does not read all their entries.
     """
     try:
-        with paths.open_regular(notes) as file:
-            source = _source_in(file.read(_HEADER.size))
-            count = (os.fstat(file.fileno()).st_size - _HEADER.size) // _MARK.size
+        with paths.open_regular(index_file) as file:
+            source = _parse_header(file.read(_HEADER.size))
+            count = (os.fstat(file.fileno()).st_size - _HEADER.size) // _INDEX_ENTRY.size
             if source is None or count <= 0:
                 return None
-            file.seek(_HEADER.size + (count - 1) * _MARK.size)
-            return source, count, _MARK.unpack(file.read(_MARK.size))
+            file.seek(_HEADER.size + (count - 1) * _INDEX_ENTRY.size)
+            return source, count, _INDEX_ENTRY.unpack(file.read(_INDEX_ENTRY.size))
     except OSError:
         return None
 
 
-def _source_in(data: bytes) -> Source | None:
-    return Source(*_HEADER.unpack_from(data)) if len(data) >= _HEADER.size else None
+def _parse_header(data: bytes) -> IndexHeader | None:
+    return IndexHeader(*_HEADER.unpack_from(data)) if len(data) >= _HEADER.size else None
 
 
-def this_boot() -> bytes:
+def read_boot_id_prefix() -> bytes:
     """Return the beginning of this boot's id."""
-    return boot_id()[:16].encode()
+    return read_boot_id()[:16].encode()
 
 
-class WriteTimes:
-    """Notes the times of one log."""
+class WriteTimeRecorder:
+    """Records the write times of one log in its offset index."""
 
     def __init__(self, log: Path, found: os.stat_result | None = None) -> None:
-        """Begin before the member writes, or go on with the notes of a predecessor.
+        """Start before the member writes, or continue the index of a previous supervisor.
 
         Args:
             log: the file.
-            found: its status when the member was started; None: the present one.
+            found: its status when the member was started; None: the current one.
         """
         self._log = log
-        self._path = times_path(log)
-        self._source = Source(inode=0, booted=0.0, boot=b"")
-        self._count = 0
-        """The number of marks in the file."""
-        self._last = (-inf, 0)
-        """The last mark."""
-        self._found = found or _status(log)
-        """The log as this writer has found it; None: there was none, or it is noted."""
+        self._path = build_index_path(log)
+        self._header = IndexHeader(inode=0, boot_time=0.0, boot_id_prefix=b"")
+        self._entry_count = 0
+        """The number of entries in the index file."""
+        self._last_entry = (-inf, 0)
+        """The time and the size in the last entry of the index."""
+        self._initial_status = found or _stat_or_none(log)
+        """The log's status when this recorder was created; None if there was no log, or once it is recorded."""
         self._complete_until = inf
-        """The boot clock's time until which all writes were seen; infinite while each look sees the last writes."""
+        """The boot clock's time until which all writes were seen; infinite while each check sees them all."""
         self.is_behind = False
-        """Whether the last call could not write the notes."""
-        if self._found is not None and self._found.st_size == 0:
+        """Whether the last call could not write the index."""
+        if self._initial_status is not None and self._initial_status.st_size == 0:
             # This tells readers that no supervisor has missed the first lines.
             with suppress(UnresponsiveError):
-                bounded.write(log, self.note, self._found)
+                bounded.write_with_timeout(log, self.record_write, self._initial_status)
 
-    def note(self, log: os.stat_result) -> None:
-        """Note the size of the log and the time of its last write, if there was a write since the last call."""
+    def record_write(self, log: os.stat_result) -> None:
+        """Record the log's size and the time of its last write, if there was a write since the last call."""
         try:
-            self._note(log)
+            self._record_write(log)
         except OSError:
             # A full disk is reported elsewhere.
             if not self.is_behind:
-                self.is_behind, self._complete_until = True, boot_clock()
+                self.is_behind, self._complete_until = True, read_boot_clock()
         else:
             self.is_behind, self._complete_until = False, inf
 
-    def emptied(self, *, is_moved: bool = False) -> None:
-        """Leave the notes to the rotated file that has the content of the log now, and begin anew.
+    def on_log_emptied(self, *, is_moved: bool = False) -> None:
+        """Give the index to the rotated file that now has the log's content, and start a new index.
 
         Args:
             is_moved: whether there certainly is such a file; otherwise its size and time tell.
         """
         try:
-            if self._found is not None:
-                self._resume(self._found)
-            self._begin_anew(self._source.inode, is_moved=is_moved, is_known=True)
+            if self._initial_status is not None:
+                self._resume_existing_index(self._initial_status)
+            self._start_new_index(self._header.inode, is_moved=is_moved, is_known=True)
         except OSError:
             self.is_behind = True
 
-    def _note(self, log: os.stat_result) -> None:
-        if self._found is not None:
-            self._resume(log)
+    def _record_write(self, log: os.stat_result) -> None:
+        if self._initial_status is not None:
+            self._resume_existing_index(log)
         try:
-            self._add(log)
+            self._append_entries(log)
         except FileNotFoundError:
-            # A user has removed the notes.
-            self._last, self._complete_until = (-inf, 0), -inf
-            self._begin_anew(log.st_ino, is_known=False)
-            self._add(log)
+            # A user has removed the index.
+            self._last_entry, self._complete_until = (-inf, 0), -inf
+            self._start_new_index(log.st_ino, is_known=False)
+            self._append_entries(log)
 
-    def _resume(self, log: os.stat_result) -> None:
-        """Go on with the notes of a predecessor, and note what was written before this writer began."""
-        if (source := read_source(self._path)) is not None and source.boot != this_boot():
-            self._count_from_this_boot()
-        if (end := _end_of(self._path)) is not None:
-            self._source, self._count, self._last = end
-        found, self._found = self._found, None
+    def _resume_existing_index(self, log: os.stat_result) -> None:
+        """Continue a previous supervisor's index, and record what was written before this recorder began."""
+        if (source := read_index_header(self._path)) is not None and source.boot_id_prefix != read_boot_id_prefix():
+            self._rebase_to_current_boot()
+        if (end := _read_last_entry(self._path)) is not None:
+            self._header, self._entry_count, self._last_entry = end
+        found, self._initial_status = self._initial_status, None
         self._complete_until = -inf
         if found is not None and found.st_ino == log.st_ino:
-            self._add(found)
+            self._append_entries(found)
             self._complete_until = inf
 
-    def _count_from_this_boot(self) -> None:
-        """Write the notes of an earlier boot anew. That boot's clock is not set any more."""
-        if (notes := read_notes(self._path)) is not None:
-            former, marks = notes
-            self._source = Source(inode=former.inode, booted=_booted(), boot=this_boot())
-            earlier = former.booted - self._source.booted
-            self._write_all(Marks(array("d", [each + earlier for each in marks.times]), marks.sizes))
+    def _rebase_to_current_boot(self) -> None:
+        """Rewrite the index of an earlier boot so that its times count from the current boot."""
+        if (content := read_index_file(self._path)) is not None:
+            previous, entries = content
+            self._header = IndexHeader(
+                inode=previous.inode, boot_time=_compute_boot_time(), boot_id_prefix=read_boot_id_prefix()
+            )
+            earlier = previous.boot_time - self._header.boot_time
+            self._rewrite_index_file(OffsetIndex(array("d", [each + earlier for each in entries.times]), entries.sizes))
 
-    def _add(self, log: os.stat_result) -> None:
-        is_same = log.st_ino == self._source.inode
-        if not is_same or log.st_size < self._last[1]:
-            # If a predecessor was killed during a rotation, the log has got all its lines since the last mark.
-            since = self._last[0] if is_same else -inf
-            self._begin_anew(log.st_ino, is_known=self._complete_until == inf or log.st_size == 0, since=since)
-        if log.st_size == self._last[1]:
+    def _append_entries(self, log: os.stat_result) -> None:
+        is_same = log.st_ino == self._header.inode
+        if not is_same or log.st_size < self._last_entry[1]:
+            # If a predecessor was killed during a rotation, the log has got all its lines since the last entry.
+            since = self._last_entry[0] if is_same else -inf
+            self._start_new_index(log.st_ino, is_known=self._complete_until == inf or log.st_size == 0, since=since)
+        if log.st_size == self._last_entry[1]:
             return
-        now = boot_clock()
+        now = read_boot_clock()
         booted = time.time() - now
-        if abs(booted - self._source.booted) > CLOCK_STEP_S:
-            self._source = replace(self._source, booted=booted)
-            self._write(self._source.written(), 0)
-        marks = self._new_marks(log, now)
-        self._write(b"".join([_MARK.pack(*mark) for mark in marks]), _HEADER.size + self._count * _MARK.size)
-        self._count += len(marks)
-        self._last = marks[-1]
-        most = min(max(_LEAST_MARKS, log.st_size // _BYTES_PER_MARK), _MOST_MARKS)
-        # The notes of a thousand members must not be thinned in the same second.
-        if self._count > most - most * (log.st_ino % _SPREAD) // (4 * _SPREAD):
-            self._thin(now, most * 5 // 8)
+        if abs(booted - self._header.boot_time) > CLOCK_STEP_S:
+            self._header = replace(self._header, boot_time=booted)
+            self._write_at_offset(self._header.to_bytes(), 0)
+        entries = self._build_new_entries(log, now)
+        self._write_at_offset(
+            b"".join([_INDEX_ENTRY.pack(*entry) for entry in entries]),
+            _HEADER.size + self._entry_count * _INDEX_ENTRY.size,
+        )
+        self._entry_count += len(entries)
+        self._last_entry = entries[-1]
+        max_entries = min(max(_MIN_ENTRY_LIMIT, log.st_size // _LOG_BYTES_PER_ENTRY), _MAX_ENTRY_LIMIT)
+        # The indexes of a thousand members must not be thinned in the same second.
+        if self._entry_count > max_entries - max_entries * (log.st_ino % _THINNING_SPREAD) // (4 * _THINNING_SPREAD):
+            self._thin_index_file(now, max_entries * 5 // 8)
 
-    def _new_marks(self, log: os.stat_result, now: float) -> list[tuple[float, int]]:
-        before = self._last[0]
-        at = log.st_mtime - self._source.booted
-        if self._complete_until == inf and not now - LONGEST_PAUSE_S <= at <= now:
+    def _build_new_entries(self, log: os.stat_result, now: float) -> list[tuple[float, int]]:
+        before = self._last_entry[0]
+        at = log.st_mtime - self._header.boot_time
+        if self._complete_until == inf and not now - MAX_CHECK_GAP_S <= at <= now:
             # A file server has another clock, or the clock was set in this second.
             at = now
-        at = max(min(at, now), before + TICK_S)
+        at = max(min(at, now), before + MIN_TIME_STEP_S)
         last = (at, log.st_size)
-        return [(at, log.st_size - 1), last] if at - max(before, self._complete_until) > LONGEST_PAUSE_S else [last]
+        return [(at, log.st_size - 1), last] if at - max(before, self._complete_until) > MAX_CHECK_GAP_S else [last]
 
-    def _begin_anew(self, inode: int, *, is_moved: bool = False, is_known: bool, since: float = -inf) -> None:
-        """Begin the notes of a log that is new or was emptied.
+    def _start_new_index(self, inode: int, *, is_moved: bool = False, is_known: bool, since: float = -inf) -> None:
+        """Start the index of a log that is new or was emptied.
 
         Args:
             inode: of the log.
-            is_moved: whether its former content is certainly in the newest rotated file.
+            is_moved: whether its previous content is certainly in the newest rotated file.
             is_known: whether the log was empty a moment ago.
             since: otherwise a time at which it was empty or before, in seconds since the boot.
         """
-        rotated = _status(numbered(self._log, 1)) if self._last[1] else None
-        if rotated is not None and (is_moved or self._is_same(rotated)):
-            self._leave_to(rotated)
-        now = boot_clock()
-        self._source = Source(inode=inode, booted=time.time() - now, boot=this_boot())
-        # The log may have got its first lines since the last look.
-        self._last = (now - LONGEST_PAUSE_S / 2 if is_known else since, 0)
-        self._count = 1
-        _replace(self._path, self._source.written() + _MARK.pack(*self._last))
+        rotated = _stat_or_none(build_rotated_path(self._log, 1)) if self._last_entry[1] else None
+        if rotated is not None and (is_moved or self._has_previous_content(rotated)):
+            self._hand_index_to_rotated_file(rotated)
+        now = read_boot_clock()
+        self._header = IndexHeader(inode=inode, boot_time=time.time() - now, boot_id_prefix=read_boot_id_prefix())
+        # The log may have got its first lines since the last check.
+        self._last_entry = (now - MAX_CHECK_GAP_S / 2 if is_known else since, 0)
+        self._entry_count = 1
+        _replace_file(self._path, self._header.to_bytes() + _INDEX_ENTRY.pack(*self._last_entry))
 
-    def _is_same(self, rotated: os.stat_result) -> bool:
+    def _has_previous_content(self, rotated: os.stat_result) -> bool:
         """Return whether somebody has renamed the log, or has copied it before it was emptied."""
-        at, size = self._last
-        is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._source.booted - 1
-        return is_copy or rotated.st_ino == self._source.inode
+        at, size = self._last_entry
+        is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._header.boot_time - 1
+        return is_copy or rotated.st_ino == self._header.inode
 
-    def _leave_to(self, rotated: os.stat_result) -> None:
-        self._write(replace(self._source, inode=rotated.st_ino).written(), 0)
+    def _hand_index_to_rotated_file(self, rotated: os.stat_result) -> None:
+        self._write_at_offset(replace(self._header, inode=rotated.st_ino).to_bytes(), 0)
         number = 1
-        while numbered(self._log, number + 1).exists():
+        while build_rotated_path(self._log, number + 1).exists():
             number += 1
         for each in range(number, 0, -1):
-            newer = self._path if each == 1 else times_path(numbered(self._log, each - 1))
+            newer = self._path if each == 1 else build_index_path(build_rotated_path(self._log, each - 1))
             if newer.exists():
-                newer.replace(times_path(numbered(self._log, each)))
-        while (older := times_path(numbered(self._log, number := number + 1))).exists():
+                newer.replace(build_index_path(build_rotated_path(self._log, each)))
+        while (older := build_index_path(build_rotated_path(self._log, number := number + 1))).exists():
             older.unlink()
 
-    def _thin(self, now: float, most: int) -> None:
-        if (notes := read_notes(self._path)) is not None:
-            self._write_all(notes[1].thinned(now, most))
+    def _thin_index_file(self, now: float, max_entries: int) -> None:
+        if (content := read_index_file(self._path)) is not None:
+            self._rewrite_index_file(content[1].thin_out(now, max_entries))
 
-    def _write_all(self, marks: Marks) -> None:
-        _replace(self._path, self._source.written() + marks.written())
-        self._count = len(marks.times)
+    def _rewrite_index_file(self, entries: OffsetIndex) -> None:
+        _replace_file(self._path, self._header.to_bytes() + entries.to_bytes())
+        self._entry_count = len(entries.times)
 
-    def _write(self, data: bytes, offset: int) -> None:
-        file = os.open(self._path, WRITE)
+    def _write_at_offset(self, data: bytes, offset: int) -> None:
+        file = os.open(self._path, WRITE_FLAGS)
         try:
             _write_whole(file, data, offset)
         finally:
             os.close(file)
 
 
-def _booted() -> float:
-    return time.time() - boot_clock()
+def _compute_boot_time() -> float:
+    return time.time() - read_boot_clock()
 
 
-def _status(path: Path) -> os.stat_result | None:
+def _stat_or_none(path: Path) -> os.stat_result | None:
     try:
         return paths.stat(path)
     except OSError:
         return None
 
 
-def _replace(path: Path, data: bytes) -> None:
+def _replace_file(path: Path, data: bytes) -> None:
     """Write a file whole or not at all."""
     unfinished = path.with_name(f"{path.name}.new")
-    file = os.open(unfinished, WRITE | os.O_CREAT | os.O_TRUNC, PRIVATE)
+    file = os.open(unfinished, WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
     try:
         _write_whole(file, data, 0)
     except OSError:

@@ -5,35 +5,35 @@ from __future__ import annotations
 import asyncio
 import json
 
-from quaestor_actors.cluster.door import MAX_LINE_BYTES, SOCKET_NAME, short_address
-from quaestor_actors.core.metrics.exposition import exposition
-from quaestor_actors.core.metrics.groups import group_families
+from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, SOCKET_NAME, open_short_address
+from quaestor_actors.core.metrics.exposition import render_metrics
+from quaestor_actors.core.metrics.groups import build_group_families
 
-PATIENCE_S = 0.5
-"""How long the daemon may take to answer a question; usually it takes a millisecond."""
+QUERY_TIMEOUT_S = 0.5
+"""The seconds that the daemon may take to answer a query; usually it takes a millisecond."""
 
 
-class ShownGroups:
-    """Asks the daemon one question at a time. If it hangs, only the first page has to wait."""
+class GroupMetricsClient:
+    """Fetches group metrics from the daemon, one query at a time. If it hangs, only the first page waits."""
 
-    def __init__(self, folder: str) -> None:
-        """Take the folder of the daemon."""
-        self._folder = folder
-        self._question: asyncio.Task[str] | None = None
-        self._waits_until = 0.0
+    def __init__(self, directory: str) -> None:
+        """Remember the directory of the daemon."""
+        self._directory = directory
+        self._query_task: asyncio.Task[str] | None = None
+        self._query_deadline = 0.0
 
-    async def page(self) -> str:
+    async def fetch_metrics(self) -> str:
         """Return the metrics of all groups; empty: the daemon has ended, or it hangs."""
         now = asyncio.get_running_loop().time()
-        if self._question is None or self._question.done():
-            self._question = asyncio.create_task(self._ask())
-            self._waits_until = now + PATIENCE_S
-        done, _ = await asyncio.wait({self._question}, timeout=max(0.0, self._waits_until - now))
+        if self._query_task is None or self._query_task.done():
+            self._query_task = asyncio.create_task(self._query_daemon())
+            self._query_deadline = now + QUERY_TIMEOUT_S
+        done, _ = await asyncio.wait({self._query_task}, timeout=max(0.0, self._query_deadline - now))
         return "".join(each.result() for each in done)
 
-    async def _ask(self) -> str:
+    async def _query_daemon(self) -> str:
         try:
-            with short_address(self._folder, SOCKET_NAME) as address:
+            with open_short_address(self._directory, SOCKET_NAME) as address:
                 reader, writer = await asyncio.open_unix_connection(address, limit=MAX_LINE_BYTES)
         except OSError:
             return ""
@@ -45,4 +45,4 @@ class ShownGroups:
             return ""
         finally:
             writer.close()
-        return exposition(group_families(answer["shown"])) if "shown" in answer else ""
+        return render_metrics(build_group_families(answer["shown"])) if "shown" in answer else ""

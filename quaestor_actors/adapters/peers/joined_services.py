@@ -1,65 +1,65 @@
-"""A connection with the peers daemon that brings the services of groups on this machine. Reading it never waits."""
+"""A connection over which the peers daemon sends the services of local groups. Reading never blocks."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from quaestor_actors.cluster.door import connect
+from quaestor_actors.cluster.control_socket import connect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 
 
-class JoinedService(NamedTuple):
+class GroupService(NamedTuple):
     """A service that a member of a group has registered itself."""
 
     registration: Registration
     member: str
-    """`GROUP/IDENTIFIER`."""
+    """The member's name, as `GROUP/IDENTIFIER`."""
 
 
-class JoinedServices:
-    """The list of the daemon, which sends it at once and after each change."""
+class GroupServiceSubscription:
+    """A subscription to the daemon's list of services, which it sends at once and after each change."""
 
-    def __init__(self, folder: str, tls: Mapping[str, ClientTls]) -> None:
+    def __init__(self, directory: str, tls: Mapping[str, ClientTls]) -> None:
         """Connect to the daemon.
 
         Args:
-            folder: that of the daemon.
+            directory: the daemon's directory.
             tls: how clients connect to services by TLS, by service name.
 
         Raises:
             OSError: no daemon listens there, or it belongs to another user.
         """
         self._tls = tls
-        self._door = connect(folder)
-        self.fd = self._door.fileno()
-        """Readable when there is a new list, or the connection has ended."""
+        self._connection = connect(directory)
+        self.fd = self._connection.fileno()
+        """The descriptor that is readable when there is a new list, or the connection has ended."""
         try:
-            self._door.send({"services": {}})
+            self._connection.send({"services": {}})
         except OSError:
-            self._door.close()
+            self._connection.close()
             raise
 
-    def read(self) -> tuple[JoinedService, ...] | None:
+    def read(self) -> tuple[GroupService, ...] | None:
         """Return the newest list; None: it has not arrived completely. Call this when `fd` is readable.
 
         Raises:
             ConnectionError: the daemon has ended.
             ValueError: a daemon of another version has sent something else.
         """
-        if not self._door.read():
+        if not self._connection.read():
             raise ConnectionResetError("the peers daemon has ended")
         found = None
-        for message in self._door.messages():
+        for message in self._connection.iter_messages():
             if isinstance(services := message.get("services"), list):
-                found = tuple(map(self._service, services))
+                found = tuple(map(self._parse_service, services))
         return found
 
     def close(self) -> None:
         """Close the connection."""
-        self._door.close()
+        self._connection.close()
 
-    def _service(self, entry: Mapping[str, Any]) -> JoinedService:
+    def _parse_service(self, entry: Mapping[str, Any]) -> GroupService:
         try:
             location = Location(
                 scope=entry["scope"],
@@ -69,8 +69,8 @@ class JoinedServices:
                 use_tls=entry["tls"],
             )
             tls = self._tls.get(location.service_name, ClientTls()) if location.use_tls else ClientTls()
-            # Clients must drop their connections to a former process at the same port.
+            # Clients must drop their connections to a previous process at the same port.
             registration = Registration(location=location, incarnation=entry["pid"], tls=tls, is_local=True)
-            return JoinedService(registration=registration, member=entry["member"])
+            return GroupService(registration=registration, member=entry["member"])
         except (KeyError, TypeError) as error:
             raise ValueError(f"the peers daemon has sent a service without {error}") from error

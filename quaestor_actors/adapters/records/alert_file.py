@@ -9,81 +9,85 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.core.alerts.delivery import Letter
+from quaestor_actors.core.alerts.delivery import PendingNotification
 from quaestor_actors.core.alerts.incidents import Incident
-from quaestor_actors.core.alerts.message import Message
+from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
 
-NAME = "alerts.json"
-"""In the cluster's log directory."""
-VERSION = 1
+ALERT_FILE_NAME = "alerts.json"
+"""The name of the file, which is in the cluster's log directory."""
+FORMAT_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Remembered:
-    """The contents of the file."""
+class SavedAlerts:
+    """The contents of the alert file."""
 
     incidents: Mapping[str, tuple[Incident, ...]] = field(default_factory=dict)
-    """By receiver."""
-    letters: Mapping[str, tuple[Letter, ...]] = field(default_factory=dict)
-    """Likewise."""
+    """The open incidents, by receiver."""
+    pending_notifications: Mapping[str, tuple[PendingNotification, ...]] = field(default_factory=dict)
+    """The unsent notifications, by receiver."""
     hosts: frozenset[str] = frozenset()
-    """Those that should be there."""
+    """The hosts that are expected to be in the cluster."""
 
 
-def load(directory: Path) -> Remembered:
+def load_alerts(directory: Path) -> SavedAlerts:
     """Return what was saved last; nothing if there is no file, or one of another version.
 
     Raises:
         OperationError: the file is damaged, or another user's.
     """
-    path = directory / NAME
+    path = directory / ALERT_FILE_NAME
     try:
-        document = json.loads(bounded.read(path, paths.read_regular, path).decode())
-        if document["version"] != VERSION:
-            return Remembered()
+        document = json.loads(bounded.read_with_timeout(path, paths.read_regular, path).decode())
+        if document["version"] != FORMAT_VERSION:
+            return SavedAlerts()
         receivers = document["receivers"]
-        return Remembered(
-            incidents={name: tuple(map(_incident, each["incidents"])) for name, each in receivers.items()},
-            letters={name: tuple(map(_letter, each["letters"])) for name, each in receivers.items()},
+        return SavedAlerts(
+            incidents={name: tuple(map(_parse_incident, each["incidents"])) for name, each in receivers.items()},
+            pending_notifications={
+                name: tuple(map(_parse_notification, each["letters"])) for name, each in receivers.items()
+            },
             hosts=frozenset(map(str, document["hosts"])),
         )
     except FileNotFoundError:
-        return Remembered()
+        return SavedAlerts()
     except OSError as error:
         raise OperationError(f"cannot read {path}: {error.strerror}") from error
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise OperationError(f"{path} is damaged ({error!r}); remove it, and open incidents are told again") from error
 
 
-def save(directory: Path, remembered: Remembered) -> None:
-    """Write the file.
+def save_alerts(directory: Path, saved_alerts: SavedAlerts) -> None:
+    """Write the alert file.
 
     Raises:
         OSError: it cannot be written.
     """
     document = {
-        "version": VERSION,
+        "version": FORMAT_VERSION,
         "receivers": {
             name: {
                 "incidents": [asdict(each) | {"stages": sorted(each.stages)} for each in incidents],
-                "letters": [_plain(each) for each in remembered.letters[name]],
+                "letters": [_serialize_notification(each) for each in saved_alerts.pending_notifications[name]],
             }
-            for name, incidents in remembered.incidents.items()
+            for name, incidents in saved_alerts.incidents.items()
         },
-        "hosts": sorted(remembered.hosts),
+        "hosts": sorted(saved_alerts.hosts),
     }
-    bounded.write(directory / NAME, write_atomically, directory / NAME, json.dumps(document))
+    bounded.write_with_timeout(
+        directory / ALERT_FILE_NAME, write_atomically, directory / ALERT_FILE_NAME, json.dumps(document)
+    )
 
 
-def _plain(letter: Letter) -> dict[str, Any]:
+def _serialize_notification(notification: PendingNotification) -> dict[str, Any]:
     # The monotonic clock begins anew with the machine, and then it is sent at once.
-    return {name: value for name, value in asdict(letter).items() if name != "due_at"}
+    return {name: value for name, value in asdict(notification).items() if name != "due_at"}
 
 
-def _incident(document: dict[str, Any]) -> Incident:
+def _parse_incident(document: dict[str, Any]) -> Incident:
     return Incident(
         subjects=tuple(document["subjects"]),
         kind=IncidentKind(document["kind"]),
@@ -92,10 +96,10 @@ def _incident(document: dict[str, Any]) -> Incident:
     )
 
 
-def _letter(document: dict[str, Any]) -> Letter:
-    return Letter(
+def _parse_notification(document: dict[str, Any]) -> PendingNotification:
+    return PendingNotification(
         number=int(document["number"]),
-        message=Message(**document["message"]),
+        message=AlertMessage(**document["message"]),
         at=float(document["at"]),
         tries=int(document["tries"]),
         problem=str(document["problem"]),

@@ -12,7 +12,7 @@ from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.backup.contents import Backup, describe_loss
 from quaestor_actors.core.backup.file_format import (
-    BEGINNING,
+    FILE_PREFIX,
     UnusableBackupError,
     format_backup,
     parse_backup,
@@ -20,8 +20,8 @@ from quaestor_actors.core.backup.file_format import (
 )
 from quaestor_actors.errors import ConflictError, OperationError
 
-_COMPRESSORS = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
-"""The first bytes of their files."""
+_MAGIC_BYTES_BY_COMPRESSOR = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
+"""The first bytes of the files of each compression program."""
 
 
 def read_backup(path: Path) -> Backup:
@@ -30,23 +30,23 @@ def read_backup(path: Path) -> Backup:
     Raises:
         UnusableBackupError: the file cannot be read, or is no whole backup; the text continues a sentence about it.
     """
-    with _open(path) as file:
+    with _open_backup(path) as file:
         return parse_backup(file)
 
 
 def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
-    """Write a private file. It gets its name only when it is on the disk, and has been read back.
+    """Write a backup to a private file, which gets its name only after it was synced and read back.
 
     Args:
         path: the file. A link stays, and its target is replaced.
         backup: the content.
-        is_forced: also replace a file that is no backup, or a backup that may have data which this one lacks.
+        is_forced: also replace a file that is no backup, or a backup that may have data which this one does not have.
 
     Raises:
         ConflictError: the file must not be replaced.
         OperationError: it cannot be written, and is as before.
     """
-    remote_disks.require_answer(path)
+    remote_disks.require_responsive_disk(path)
     target = Path(os.path.realpath(path))
     unchecked = target.parent / f".quaestor-backup.{os.getpid()}"
     try:
@@ -73,7 +73,7 @@ def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
         return
     remedy = "name another file, or replace it with --force"
     try:
-        with _open(path) as file:
+        with _open_backup(path) as file:
             previous = parse_header(file.readline())
     except UnusableBackupError as error:
         raise ConflictError(f"{path} {error}: {remedy}") from error
@@ -82,17 +82,19 @@ def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
 
 
 @contextmanager
-def _open(path: Path) -> Iterator[BinaryIO]:
+def _open_backup(path: Path) -> Iterator[BinaryIO]:
     """Open a file that begins like a backup. Another file may be endless, or have no lines."""
-    remote_disks.require_answer(path)
+    remote_disks.require_responsive_disk(path)
     try:
         if path.exists() and not path.is_file():
             raise UnusableBackupError("is no regular file")
         with path.open("rb") as file:
-            beginning = file.read(len(BEGINNING))
-            if program := next((name for name, mark in _COMPRESSORS.items() if beginning.startswith(mark)), None):
+            beginning = file.read(len(FILE_PREFIX))
+            if program := next(
+                (name for name, magic in _MAGIC_BYTES_BY_COMPRESSOR.items() if beginning.startswith(magic)), None
+            ):
                 raise UnusableBackupError(f"is compressed, and `{program} -d` unpacks it")
-            if beginning != BEGINNING:
+            if beginning != FILE_PREFIX:
                 raise UnusableBackupError("is no backup of quaestor")
             file.seek(0)
             yield file

@@ -10,7 +10,7 @@ from pathlib import Path
 from quaestor_actors.errors import OperationError
 
 
-def write(contents: Mapping[Path, bytes]) -> None:
+def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
     """Replace files whose contents differ; a link stays, and the file behind it is replaced.
 
     Each file keeps its owner and mode. A new one gets those of the first file, which must exist.
@@ -26,7 +26,7 @@ def write(contents: Mapping[Path, bytes]) -> None:
             if not file.exists() or file.read_bytes() != content:
                 place = os.path.realpath(file)
                 Path(place).parent.mkdir(parents=True, exist_ok=True)
-                unfinished.append((_write_beside(place, content, file if file.exists() else model), place))
+                unfinished.append((_write_temporary_file(place, content, file if file.exists() else model), place))
         while unfinished:
             os.replace(*unfinished[0])  # noqa: PTH105 - two texts
             unfinished.pop(0)
@@ -37,10 +37,10 @@ def write(contents: Mapping[Path, bytes]) -> None:
             os.unlink(temporary)  # noqa: PTH108 - a text
 
 
-def _write_beside(place: str, content: bytes, model: Path) -> str:
-    """Write a temporary file beside a place, with the owner and the mode of a model; return its name."""
-    folder, name = os.path.split(place)
-    descriptor, temporary = tempfile.mkstemp(prefix=f".{name}.", dir=folder)
+def _write_temporary_file(place: str, content: bytes, model: Path) -> str:
+    """Write a temporary file next to a path, with the owner and mode of `model`; return its name."""
+    directory, name = os.path.split(place)
+    descriptor, temporary = tempfile.mkstemp(prefix=f".{name}.", dir=directory)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.secret_file import COOKIE, RefusedFileError, load_secret
+from quaestor_actors.util.secret_file import COOKIE_RULES, RefusedFileError, load_secret
 
 COOKIE_BYTES = 32
 
@@ -20,13 +20,13 @@ def read_cookie(path: Path, *, remedy: str) -> bytes:
 
     Args:
         path: the file.
-        remedy: against a file that is no cookie.
+        remedy: the advice to give if the file is not a cookie.
 
     Raises:
         OperationError: the cookie is missing, or cannot be used; the message names the file and the remedy.
     """
     try:
-        cookie = load_secret(path, COOKIE, max_bytes=COOKIE_BYTES + 1)
+        cookie = load_secret(path, COOKIE_RULES, max_bytes=COOKIE_BYTES + 1)
     except RefusedFileError as error:
         raise OperationError(f"cannot use the cookie: {error}") from error
     except OSError as error:

@@ -21,25 +21,25 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
 from quaestor_actors.core.event import Event, from_document, to_document
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 
 MAX_BYTES = 1_000_000
-_LONGEST_EVENT = 16_384
-"""In bytes. With a longer one, the whole end of a file is read."""
-DISORDER_S = 10.0
-"""A writer may note an event so long after later ones, or after its time."""
+_MAX_EVENT_BYTES = 16_384
+"""The bytes that are read to find a file's last event. If it is longer, the whole tail is read."""
+MAX_OUT_OF_ORDER_S = 10.0
+"""The seconds by which an event may be written after later events, or after its own time."""
 
 
 class EventLog:
-    """The ring of one writer."""
+    """The event log of one writer: a ring of two files."""
 
     def __init__(self, path: Path, *, max_bytes: int = MAX_BYTES) -> None:
-        """Name the newer file; the older one is beside it. The first `append` opens them."""
+        """Store the path of the newer file; the older one is next to it. The first `append` opens them."""
         self.path = path
-        self._older = older_of(path)
+        self._older_path = build_older_path(path)
         self._max_bytes = max_bytes
 
     def append(self, events: Iterable[Event]) -> None:
@@ -48,7 +48,7 @@ class EventLog:
         Raises:
             OSError: the events could not be written.
         """
-        boot = {"boot": _boot(), "booted": round(_booted_at(), 1)}
+        boot = {"boot": _read_short_boot_id(), "booted": round(_compute_boot_time(), 1)}
         documents = ({**to_document(event), **boot} for event in events)
         data = "".join(json.dumps(document, separators=(",", ":")) + "\n" for document in documents).encode()
         if not data:
@@ -59,7 +59,7 @@ class EventLog:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
                 raise OSError(errno.EINVAL, "it is not a regular file")
             if os.fstat(descriptor).st_size + len(data) > self._max_bytes:
-                self.path.replace(self._older)
+                self.path.replace(self._older_path)
                 fresh = os.open(self.path, flags, 0o600)
                 os.close(descriptor)
                 descriptor = fresh
@@ -76,7 +76,7 @@ class EventLog:
 
 
 class EventFollower:
-    """Reads new lines of a ring. It misses none unless the ring drops a file twice between two looks."""
+    """Reads new lines of a ring. It misses none unless the ring drops a file twice between two reads."""
 
     def __init__(self, path: Path) -> None:
         """Begin with the oldest event."""
@@ -84,7 +84,7 @@ class EventFollower:
         self._inode: int | None = None
         self._offset = 0
 
-    def added_lines(self) -> list[bytes]:
+    def read_new_lines(self) -> list[bytes]:
         """Return the whole lines that were added since the last call. To parse them takes much longer.
 
         Raises:
@@ -98,22 +98,22 @@ class EventFollower:
             raise OperationError(f"cannot read {self._path}: {error.strerror}") from error
         with newer:
             inode = os.fstat(newer.fileno()).st_ino
-            before = [] if inode == self._inode else self._rest_of_older()
+            before = [] if inode == self._inode else self._read_rest_of_older_file()
             if inode != self._inode:
                 self._inode, self._offset = inode, 0
-            return before + self._whole_lines(newer)
+            return before + self._read_whole_lines(newer)
 
-    def _rest_of_older(self) -> list[bytes]:
+    def _read_rest_of_older_file(self) -> list[bytes]:
         try:
-            older = paths.open_regular(older_of(self._path))
+            older = paths.open_regular(build_older_path(self._path))
         except FileNotFoundError:
             return []
         with older:
             if os.fstat(older.fileno()).st_ino != self._inode:
                 self._offset = 0
-            return self._whole_lines(older)
+            return self._read_whole_lines(older)
 
-    def _whole_lines(self, file: BinaryIO) -> list[bytes]:
+    def _read_whole_lines(self, file: BinaryIO) -> list[bytes]:
         file.seek(self._offset)
         data = file.read()
         whole = data[: data.rfind(b"\n") + 1]
@@ -121,31 +121,31 @@ class EventFollower:
         return whole.splitlines()
 
 
-def older_of(path: Path) -> Path:
+def build_older_path(path: Path) -> Path:
     """Return the older file of a ring."""
     return path.with_name(f"{path.name}.1")
 
 
-def parsed(line: bytes) -> Event | None:
+def parse_event(line: bytes) -> Event | None:
     """Return the event of a line, or None if the line has none."""
     try:
         document = json.loads(line)
-        if document.get("boot") == _boot():
+        if document.get("boot") == _read_short_boot_id():
             # Whole seconds, so that an event has the same time at each reading.
-            document["at"] += round(_booted_at() - float(document["booted"]))
+            document["at"] += round(_compute_boot_time() - float(document["booted"]))
         return from_document(document)
     except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
         return None
 
 
 @cache
-def _boot() -> str:
-    return boot_id()[:8]
+def _read_short_boot_id() -> str:
+    return read_boot_id()[:8]
 
 
-def _booted_at() -> float:
-    """Return the time of the machine's boot, by the present wall clock."""
-    return time.time() - boot_clock()
+def _compute_boot_time() -> float:
+    """Return the time of the machine's boot, by the current wall clock."""
+    return time.time() - read_boot_clock()
 
 
 # All rings of a cluster
@@ -159,81 +159,83 @@ class ClusterEvents:
         self._directory = directory
         self._rings: dict[Path, EventFollower] = {}
 
-    def added(
+    def read_new_events(
         self,
         selectors: Sequence[str] = (),
         *,
         since: float = 0.0,
         until: float | None = None,
         count: int | None = None,
-        among: Iterable[Path] = (),
+        changed_rings: Iterable[Path] = (),
     ) -> list[Event]:
-        """Return the events that were added since the last call, the oldest first, filtered as by `chosen`.
+        """Return the events that were added since the last call, the oldest first, filtered as by `filter_events`.
 
-        Of each ring, only the newest `count` events are parsed. `among` has the rings that have changed, if that is
-        known.
+        Of each ring, only the newest `count` events are parsed. `changed_rings` has the rings that have changed, if
+        that is known.
         """
         found: list[Event] = []
-        for path in sorted(among or self._directory.glob("*.events")):
-            lines = self._rings.setdefault(path, EventFollower(path)).added_lines()
-            newest = islice(_newest(lines, selectors, since, until), count)
+        for path in sorted(changed_rings or self._directory.glob("*.events")):
+            lines = self._rings.setdefault(path, EventFollower(path)).read_new_lines()
+            newest = islice(_iter_newest_matches(lines, selectors, since, until), count)
             found += reversed(list(newest))
             if count is not None and len(found) > 2 * count:
                 # There may be hundreds of rings.
-                found = _last(found, count)
-        return _last(found, count)
+                found = _select_last_events(found, count)
+        return _select_last_events(found, count)
 
 
-def _last(events: list[Event], count: int | None) -> list[Event]:
+def _select_last_events(events: list[Event], count: int | None) -> list[Event]:
     """Return the newest events, the oldest of them first. Events of one writer with the same time keep their order."""
     found = sorted(events, key=lambda event: event.at)
     return found if count is None else found[max(0, len(found) - count) :]
 
 
-def _newest(lines: Sequence[bytes], selectors: Sequence[str], since: float, until: float | None) -> Iterator[Event]:
+def _iter_newest_matches(
+    lines: Sequence[bytes], selectors: Sequence[str], since: float, until: float | None
+) -> Iterator[Event]:
     """Yield the selected events of lines, the newest first."""
     # As they are written in JSON. A line without any of these names need not be parsed.
     names = [json.dumps(selector.removesuffix("/*"))[1:-1].encode() for selector in selectors]
     for line in reversed(lines):
         if names and not any(name in line for name in names):
             continue
-        if (event := parsed(line)) is not None and _is_selected(event, selectors, since, until):
+        if (event := parse_event(line)) is not None and _is_selected(event, selectors, since, until):
             yield event
 
 
-def latest(directory: Path, *, at_most: int, since: float = 0.0) -> tuple[list[Event], float]:
+def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -> tuple[list[Event], float]:
     """Return the newest events of all rings of a log directory, and the time from which on they are complete.
 
     Args:
         directory: the cluster's.
-        at_most: the number of bytes to read of each ring.
+        max_bytes: the number of bytes to read of each ring.
         since: events from this time on are wanted. Some earlier ones are returned, too.
     """
     found: list[Event] = []
     complete_since = 0.0
     for path in sorted(directory.glob("*.events")):
-        events, is_cut = _latest_of(path, at_most, since - DISORDER_S)
+        events, is_cut = _read_latest_from_ring(path, max_bytes, since - MAX_OUT_OF_ORDER_S)
         if is_cut and events:
             complete_since = max(complete_since, events[0].at)
         found += events
     return sorted(found, key=lambda event: event.at), complete_since
 
 
-def _latest_of(path: Path, at_most: int, since: float) -> tuple[list[Event], bool]:
+def _read_latest_from_ring(path: Path, max_bytes: int, since: float) -> tuple[list[Event], bool]:
     """Return the newest events of a ring, the oldest first, and whether there may be more from this time on."""
     with suppress(FileNotFoundError):
         state = path.stat()
-        last = parsed(_last_line(path, state.st_ino, state.st_size))
+        last = parse_event(_read_last_line(path, state.st_ino, state.st_size))
         if last is not None and last.at < since:
             return [], False
-    data, is_cut = _end_of(path, at_most)
+    data, is_cut = _read_tail(path, max_bytes)
     if not is_cut:
-        older, is_cut = _end_of(older_of(path), at_most - len(data))
+        older, is_cut = _read_tail(build_older_path(path), max_bytes - len(data))
         data = older + data
     found: list[Event] = []
     # To parse a line takes most of the time, and a client that follows the events asks twice a second.
     for line in reversed(data.splitlines()):
-        if (event := parsed(line)) is not None:
+        if (event := parse_event(line)) is not None:
             if event.at < since:
                 is_cut = False
                 break
@@ -242,27 +244,27 @@ def _latest_of(path: Path, at_most: int, since: float) -> tuple[list[Event], boo
 
 
 @lru_cache(maxsize=1024)
-def _last_line(path: Path, _inode: int, _size: int) -> bytes:
-    """Return the last line of a file. Its time of change would not do: the clock may have been wrong then."""
-    data, _ = _end_of(path, _LONGEST_EVENT)
+def _read_last_line(path: Path, _inode: int, _size: int) -> bytes:
+    """Return the last line of a file. The cache key omits the mtime: the clock may have been wrong then."""
+    data, _ = _read_tail(path, _MAX_EVENT_BYTES)
     return data.rstrip(b"\n").rpartition(b"\n")[2]
 
 
-def _end_of(path: Path, at_most: int) -> tuple[bytes, bool]:
+def _read_tail(path: Path, max_bytes: int) -> tuple[bytes, bool]:
     """Return the last whole lines of a file, and whether it has earlier ones."""
     try:
         with paths.open_regular(path) as file:
             size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - at_most))
+            file.seek(max(0, size - max_bytes))
             data = file.read()
     except FileNotFoundError:
         return b"", False
-    if size <= at_most:
+    if size <= max_bytes:
         return data, False
     return data[data.find(b"\n") + 1 :], True
 
 
-def chosen(
+def filter_events(
     events: Iterable[Event],
     selectors: Sequence[str],
     *,

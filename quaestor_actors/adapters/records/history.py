@@ -14,88 +14,97 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.adapters.records.runtime_directory import make_private, write_atomically
-from quaestor_actors.core.changes.history import Entry, Past, Result
+from quaestor_actors.adapters.records.runtime_directory import make_private_directory, write_atomically
+from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-NAME = "history"
-"""The folder in the cluster's log directory."""
+HISTORY_DIRECTORY_NAME = "history"
+"""The name of the history's directory, which is in the cluster's log directory."""
 _UNWRITTEN_NAME = "history.unwritten"
-KEPT = 100
-VERSION = 1
-_DAMAGED = (ValueError, KeyError, TypeError, AttributeError)
-"""The errors of a file that has no entry."""
+MAX_ENTRIES = 100
+FORMAT_VERSION = 1
+_DAMAGED_FILE_ERRORS = (ValueError, KeyError, TypeError, AttributeError)
+"""The exceptions that are raised for a file that holds no valid entry."""
 
 
-class History:
-    """The history in a folder.
+class HistoryStore:
+    """A cluster's history of configurations, stored in a directory.
 
-    What cannot be written stays in memory, and is written later. So a full disk prevents no change of a
-    cluster, and no way back.
+    An entry that cannot be written stays in memory, and is written later. So a full disk prevents neither a change of a
+    cluster nor a rollback.
     """
 
-    def __init__(self, folder: Path, *, runtime: Path | None = None) -> None:
-        """Name the folder; the first entry creates it.
+    def __init__(self, directory: Path, *, runtime: Path | None = None) -> None:
+        """Store the path of the directory, which the first entry creates.
 
         Args:
-            folder: that of the entries.
+            directory: that of the entries.
             runtime: the cluster's runtime directory, which keeps unwritten entries for the next launcher.
         """
-        self._folder = folder
-        self._copy = None if runtime is None else runtime / _UNWRITTEN_NAME
-        self._unwritten: dict[int, Entry] = {}
-        self._guessed: set[int] = set()
-        """The numbers that were given while the folder could not be read. A file may have them already."""
-        self._last = 0
-        self._last_proven: Entry | None = None
-        self.fault = ""
-        """Why the last entry could not be written, for people; empty: everything is written."""
-        self._read_copy()
+        self._directory = directory
+        self._fallback_file = None if runtime is None else runtime / _UNWRITTEN_NAME
+        self._unwritten_entries: dict[int, HistoryEntry] = {}
+        self._guessed_numbers: set[int] = set()
+        """The entry numbers assigned while the directory could not be read. A file may have them already."""
+        self._last_number = 0
+        self._last_good_entry: HistoryEntry | None = None
+        self.write_error = ""
+        """The reason why the last entry could not be written, for people; empty: everything is written."""
+        self._read_fallback_file()
 
-    def _read_copy(self) -> None:
-        if self._copy is not None:
-            # Usually there is none. The files in the folder are a whole history without it.
-            with suppress(OSError, *_DAMAGED):
-                document = json.loads(self._copy.read_bytes())
-                entries = [_entry_of(json.loads(text)) for text in document["entries"]]
-                self._unwritten, self._guessed = {each.number: each for each in entries}, set(document["guessed"])
-                self._last = max(self._unwritten)
+    def _read_fallback_file(self) -> None:
+        if self._fallback_file is not None:
+            # Usually there is none. The files in the directory are a whole history without it.
+            with suppress(OSError, *_DAMAGED_FILE_ERRORS):
+                document = json.loads(self._fallback_file.read_bytes())
+                entries = [_parse_entry(json.loads(text)) for text in document["entries"]]
+                self._unwritten_entries, self._guessed_numbers = (
+                    {each.number: each for each in entries},
+                    set(document["guessed"]),
+                )
+                self._last_number = max(self._unwritten_entries)
 
-    def _write_copy(self) -> None:
-        if self._copy is not None:
+    def _write_fallback_file(self) -> None:
+        if self._fallback_file is not None:
             # The launcher reports a runtime directory that cannot be written.
             with suppress(OSError):
-                if self._unwritten:
-                    entries = list(map(_text_of, self._unwritten.values()))
-                    write_atomically(self._copy, json.dumps({"entries": entries, "guessed": list(self._guessed)}))
+                if self._unwritten_entries:
+                    entries = list(map(_serialize_entry, self._unwritten_entries.values()))
+                    write_atomically(
+                        self._fallback_file, json.dumps({"entries": entries, "guessed": list(self._guessed_numbers)})
+                    )
                 else:
-                    self._copy.unlink()
+                    self._fallback_file.unlink()
 
-    def read(self) -> Past:
+    def read(self) -> ConfigurationHistory:
         """Return all entries that can be read."""
         try:
             found, unreadable = self._read_files()
         except OSError as error:
-            found, unreadable = {}, [f"{self._folder}: {error.strerror}"]
-        found = found | self._unwritten_beside(found)
-        entries = _without_open_trials([entry for _, entry in sorted(found.items())])
-        return Past(entries=entries, unreadable=tuple(unreadable))
+            found, unreadable = {}, [f"{self._directory}: {error.strerror}"]
+        found = found | self._select_unwritten_entries(found)
+        entries = _close_superseded_trials([entry for _, entry in sorted(found.items())])
+        return ConfigurationHistory(entries=entries, unreadable_files=tuple(unreadable))
 
-    def _unwritten_beside(self, written: Container[int]) -> dict[int, Entry]:
-        return {n: each for n, each in self._unwritten.copy().items() if n not in self._guessed or n not in written}
+    def _select_unwritten_entries(self, written: Container[int]) -> dict[int, HistoryEntry]:
+        return {
+            n: each
+            for n, each in self._unwritten_entries.copy().items()
+            if n not in self._guessed_numbers or n not in written
+        }
 
-    def _read_files(self) -> tuple[dict[int, Entry], list[str]]:
-        found: dict[int, Entry] = {}
+    def _read_files(self) -> tuple[dict[int, HistoryEntry], list[str]]:
+        found: dict[int, HistoryEntry] = {}
         unreadable: list[str] = []
-        files = bounded.read(self._folder, self._files)
-        self._last = max(self._last, *files, 0)
+        files = bounded.read_with_timeout(self._directory, self._list_files)
+        self._last_number = max(self._last_number, *files, 0)
         for number, path in sorted(files.items()):
             try:
-                found[number] = bounded.read(path, _entry_in, path)
+                found[number] = bounded.read_with_timeout(path, _read_entry, path)
             except UnresponsiveError:
                 # A part of the history would be taken for all of it.
                 raise
@@ -104,11 +113,11 @@ class History:
                 continue
             except OSError as error:
                 unreadable.append(f"{path}: {error.strerror}")
-            except _DAMAGED as error:
+            except _DAMAGED_FILE_ERRORS as error:
                 unreadable.append(f"{path}: damaged, or of a later version ({error!r})")
         return found, unreadable
 
-    def add(
+    def add_entry(
         self,
         configuration: Configuration,
         *,
@@ -118,19 +127,19 @@ class History:
         canary: Canary | None = None,
         set_aside: int | None = None,
         steps: tuple[ChangeStep, ...] = (),
-    ) -> Entry:
-        """Begin the next entry, on trial. If it cannot be written, `fault` says why."""
+    ) -> HistoryEntry:
+        """Add the next entry, on trial. If it cannot be written, `write_error` says why."""
         try:
             # A file that cannot be read keeps its number, too.
-            last, last_good = bounded.read(self._folder, self._read_last)
+            last, last_good = bounded.read_with_timeout(self._directory, self._read_last_number_and_good_entry)
         except OSError:
             last, last_good = 0, None
-            if not self._last or self._last in self._guessed:
-                self._guessed.add(self._last + 1)
-        self._last = max(self._last, last) + 1
-        good = [each for each in (last_good, self._last_proven) if each is not None]
-        entry = Entry(
-            number=self._last,
+            if not self._last_number or self._last_number in self._guessed_numbers:
+                self._guessed_numbers.add(self._last_number + 1)
+        self._last_number = max(self._last_number, last) + 1
+        good = [each for each in (last_good, self._last_good_entry) if each is not None]
+        entry = HistoryEntry(
+            number=self._last_number,
             at=time.time(),
             by=by,
             how=how,
@@ -141,112 +150,112 @@ class History:
             set_aside=set_aside,
             steps=steps,
         )
-        self._write(entry)
+        self._write_entry(entry)
         return entry
 
-    def limit(self, entry: Entry, canary: Canary | None) -> Entry:
-        """Note how many members get a configuration that is on trial. If it cannot be written, `fault` says why."""
-        limited = replace(entry, canary=canary, result=Result.TRIAL, judged_at=None)
-        self._write(limited)
+    def record_canary(self, entry: HistoryEntry, canary: Canary | None) -> HistoryEntry:
+        """Record how many members get a configuration on trial. If that fails, `write_error` says why."""
+        limited = replace(entry, canary=canary, result=ConfigurationOutcome.TRIAL, judged_at=None)
+        self._write_entry(limited)
         return limited
 
-    def judge(self, entry: Entry, result: Result, reason: str = "") -> Entry:
-        """Note the result of an entry. If it cannot be written, `fault` says why."""
+    def record_result(self, entry: HistoryEntry, result: ConfigurationOutcome, reason: str = "") -> HistoryEntry:
+        """Record the result of an entry. If it cannot be written, `write_error` says why."""
         judged = replace(entry, result=result, reason=reason, judged_at=time.time())
-        self._last_proven = judged if result is Result.GOOD else self._last_proven
-        self._write(judged)
+        self._last_good_entry = judged if result is ConfigurationOutcome.GOOD else self._last_good_entry
+        self._write_entry(judged)
         return judged
 
-    def remove(self, entry: Entry) -> None:
+    def remove_entry(self, entry: HistoryEntry) -> None:
         """Remove the entry that was just added.
 
         Raises:
             OSError: its file stays.
         """
-        if self._unwritten.pop(entry.number, None) is not None:
-            self._write_copy()
+        if self._unwritten_entries.pop(entry.number, None) is not None:
+            self._write_fallback_file()
         else:
-            bounded.write(self._folder, (self._folder / f"{entry.number}.json").unlink)
+            bounded.write_with_timeout(self._directory, (self._directory / f"{entry.number}.json").unlink)
 
-    def _read_last(self) -> tuple[int, Entry | None]:
-        files = self._files()
-        return max(files, default=0), self._last_good(files)
+    def _read_last_number_and_good_entry(self) -> tuple[int, HistoryEntry | None]:
+        files = self._list_files()
+        return max(files, default=0), self._find_last_good_entry(files)
 
-    def _write(self, entry: Entry) -> None:
-        self._unwritten[entry.number] = entry
-        self.write_rest()
-        if self._unwritten:
-            self._write_copy()
+    def _write_entry(self, entry: HistoryEntry) -> None:
+        self._unwritten_entries[entry.number] = entry
+        self.write_pending_entries()
+        if self._unwritten_entries:
+            self._write_fallback_file()
 
-    def write_rest(self) -> None:
-        """Write the entries that are only in memory. If that is impossible, `fault` says why."""
-        entries = tuple(entry for _, entry in sorted(self._unwritten.items()))
+    def write_pending_entries(self) -> None:
+        """Write the entries that are only in memory. If that is impossible, `write_error` says why."""
+        entries = tuple(entry for _, entry in sorted(self._unwritten_entries.items()))
         if not entries:
             return
         try:
-            bounded.write(self._folder, self._write_files, entries)
+            bounded.write_with_timeout(self._directory, self._write_files, entries)
         except OperationError as error:
-            self.fault = str(error)
+            self.write_error = str(error)
         except OSError as error:
-            self.fault = f"cannot write to {self._folder}: {error.strerror}"
+            self.write_error = f"cannot write to {self._directory}: {error.strerror}"
         else:
-            self.fault = ""
-            self._unwritten.clear()
-            self._write_copy()
+            self.write_error = ""
+            self._unwritten_entries.clear()
+            self._write_fallback_file()
 
-    def _write_files(self, entries: tuple[Entry, ...]) -> None:
-        make_private(self._folder, variables="QUAESTOR_LOG_DIR")
-        written = self._files()
+    def _write_files(self, entries: tuple[HistoryEntry, ...]) -> None:
+        make_private_directory(self._directory, variables="QUAESTOR_LOG_DIR")
+        written = self._list_files()
         for each in entries:
-            if each.number not in self._guessed or each.number not in written:
-                write_atomically(self._folder / f"{each.number}.json", _text_of(each), is_synced=True)
-                self._guessed.discard(each.number)
-        self._remove_old()
+            if each.number not in self._guessed_numbers or each.number not in written:
+                write_atomically(self._directory / f"{each.number}.json", _serialize_entry(each), is_synced=True)
+                self._guessed_numbers.discard(each.number)
+        self._remove_old_entries()
 
-    def _remove_old(self) -> None:
-        files = self._files()
-        last_good = self._last_good(files)
+    def _remove_old_entries(self) -> None:
+        files = self._list_files()
+        last_good = self._find_last_good_entry(files)
         needed = set() if last_good is None else {last_good.number, last_good.former}
-        for number in sorted(files)[:-KEPT]:
+        for number in sorted(files)[:-MAX_ENTRIES]:
             if number not in needed:
                 files[number].unlink(missing_ok=True)
         # A writer that was killed has left its temporary file.
-        for path in self._folder.glob(".*.json.*"):
+        for path in self._directory.glob(".*.json.*"):
             path.unlink(missing_ok=True)
 
-    def _last_good(self, files: Mapping[int, Path]) -> Entry | None:
+    def _find_last_good_entry(self, files: Mapping[int, Path]) -> HistoryEntry | None:
         """Return the last entry that was proven; read as few files as possible, because the launcher stays small."""
         for number in sorted(files, reverse=True):
-            with suppress(OSError, *_DAMAGED):
-                entry = _entry_in(files[number])
-                if entry.result is Result.GOOD:
+            with suppress(OSError, *_DAMAGED_FILE_ERRORS):
+                entry = _read_entry(files[number])
+                if entry.result is ConfigurationOutcome.GOOD:
                     return entry
         return None
 
-    def _files(self) -> dict[int, Path]:
+    def _list_files(self) -> dict[int, Path]:
         """Return the files by their numbers.
 
         Raises:
-            OSError: the folder cannot be read.
+            OSError: the directory cannot be read.
         """
         try:
-            return {int(path.stem): path for path in self._folder.iterdir() if path.stem.isdecimal()}
+            return {int(path.stem): path for path in self._directory.iterdir() if path.stem.isdecimal()}
         except FileNotFoundError:
             return {}
 
 
-def _without_open_trials(entries: list[Entry]) -> tuple[Entry, ...]:
-    """Return the entries; a trial has ended with the next entry, even if nobody could note that."""
+def _close_superseded_trials(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
+    """Return the entries with each open trial but the last as replaced: it ended with the next entry."""
     return tuple(
-        replace(each, result=Result.REPLACED, judged_at=following.at)
-        if each.result in {Result.TRIAL, Result.CANARY}
+        replace(each, result=ConfigurationOutcome.REPLACED, judged_at=following.at)
+        if each.result in {ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY}
         else each
         for each, following in pairwise(entries)
     ) + tuple(entries[-1:])
 
 
-def _text_of(entry: Entry) -> str:
-    document = {"version": VERSION, **asdict(entry)}
+def _serialize_entry(entry: HistoryEntry) -> str:
+    document = {"version": FORMAT_VERSION, **asdict(entry)}
     # Each byte that is not UTF-8 becomes a character of its own, so all other text stays readable in the file.
     files = {name: content.decode(errors="surrogateescape") for name, content in entry.configuration.files.items()}
     document["configuration"]["files"] = files
@@ -254,16 +263,16 @@ def _text_of(entry: Entry) -> str:
     return json.dumps(document, indent=1)
 
 
-def _entry_in(file: Path) -> Entry:
-    return _entry_of(json.loads(paths.read_regular(file)))
+def _read_entry(file: Path) -> HistoryEntry:
+    return _parse_entry(json.loads(paths.read_regular(file)))
 
 
-def _entry_of(document: Mapping[str, Any]) -> Entry:
+def _parse_entry(document: Mapping[str, Any]) -> HistoryEntry:
     """Return the entry of a document. Another version may have other fields; new ones have a default."""
-    if document["version"] != VERSION:
+    if document["version"] != FORMAT_VERSION:
         raise ValueError(f"version {document['version']}")
     configuration = document["configuration"]
-    return Entry(
+    return HistoryEntry(
         number=int(document["number"]),
         at=float(document["at"]),
         by=str(document["by"]),
@@ -278,14 +287,14 @@ def _entry_of(document: Mapping[str, Any]) -> Entry:
         actions=tuple(map(str, document["actions"])),
         former=document["former"],
         canary=None if document.get("canary") is None else Canary(**document["canary"]),
-        result=Result(document["result"]),
+        result=ConfigurationOutcome(document["result"]),
         reason=str(document["reason"]),
         judged_at=document["judged_at"],
         set_aside=document.get("set_aside"),
-        steps=None if document.get("steps") is None else tuple(map(_step_of, document["steps"])),
+        steps=None if document.get("steps") is None else tuple(map(_parse_step, document["steps"])),
     )
 
 
-def _step_of(document: Mapping[str, Any]) -> ChangeStep:
+def _parse_step(document: Mapping[str, Any]) -> ChangeStep:
     agents, released = (tuple(map(str, document[key])) for key in ("agents", "released"))
     return ChangeStep(kind=StepKind(document["kind"]), agents=agents, released=released)

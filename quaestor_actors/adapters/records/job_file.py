@@ -6,46 +6,46 @@ from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.core.job.record import Record, record_in, text_of
+from quaestor_actors.core.job.record import JobHistory, format_job_record, parse_job_record
 from quaestor_actors.util import bounded, paths
 
 
 class JobFile:
-    """The file `AGENT.runs`."""
+    """The file `AGENT.runs`, which holds the record of a job's runs."""
 
     def __init__(self, log_directory: Path, agent: str, *, runtime: Path) -> None:
-        """Name the file, without opening it. The runtime directory keeps a record that cannot be written."""
+        """Store the path, without opening it. The runtime directory keeps a record that cannot be written."""
         self.path = log_directory / f"{agent}.runs"
-        self._copy = runtime / self.path.name
+        self._fallback_file = runtime / self.path.name
 
     @property
     def is_behind(self) -> bool:
         """Whether the last record is only in the runtime directory."""
-        return self._copy.exists()
+        return self._fallback_file.exists()
 
-    def load(self) -> Record:
+    def load(self) -> JobHistory:
         """Return the record; an empty one if there is no file.
 
         Raises:
             OSError: the file cannot be read.
             ValueError: it is damaged, or of another version.
         """
-        path = self._copy if self.is_behind else self.path
+        path = self._fallback_file if self.is_behind else self.path
         try:
-            return record_in(bounded.read(path, paths.read_regular, path).decode())
+            return parse_job_record(bounded.read_with_timeout(path, paths.read_regular, path).decode())
         except (FileNotFoundError, NotADirectoryError):
-            return Record()
+            return JobHistory()
 
-    def save(self, record: Record) -> None:
+    def save(self, record: JobHistory) -> None:
         """Write the file. It does not wait for the disk, because the supervisors of all agents would wait, too.
 
         Raises:
             OSError: the file could not be written.
         """
         try:
-            bounded.write(self.path, write_atomically, self.path, text_of(record))
+            bounded.write_with_timeout(self.path, write_atomically, self.path, format_job_record(record))
         except OSError:
             with suppress(OSError):
-                write_atomically(self._copy, text_of(record))
+                write_atomically(self._fallback_file, format_job_record(record))
             raise
-        self._copy.unlink(missing_ok=True)
+        self._fallback_file.unlink(missing_ok=True)

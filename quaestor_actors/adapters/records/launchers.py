@@ -1,4 +1,4 @@
-"""Finds the launcher of a configuration's running cluster, and takes over its environment and its current folder.
+"""Finds the launcher of a configuration's running cluster, and copies its environment and directory.
 
 A command that reads the same configuration must resolve names as the launcher does.
 """
@@ -14,86 +14,88 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.util import bounded, paths
-from quaestor_actors.util.directory_names import stable_name
+from quaestor_actors.util.directory_names import build_stable_path
 
-BALANCER_ALONE = re.compile(r"loadbalancer-[0-9]+")
+STANDALONE_BALANCER_NAME = re.compile(r"loadbalancer-[0-9]+")
 """The names of clusters that `quaestor load-balancer` runs."""
 
 
-def possible_clusters(names: list[str]) -> list[str]:
+def select_default_clusters(names: list[str]) -> list[str]:
     """Return the clusters that a command without a name may mean.
 
-    Beside a single cluster, a balancer that runs alone is never meant.
+    If there is exactly one other cluster, a balancer that runs alone is never meant.
     """
-    clusters = [name for name in names if not BALANCER_ALONE.fullmatch(name)]
+    clusters = [name for name in names if not STANDALONE_BALANCER_NAME.fullmatch(name)]
     return clusters if len(clusters) == 1 else names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Launched:
+class LaunchedCluster:
     """A running cluster with a launcher."""
 
-    launcher: int
+    launcher_pid: int
     """The launcher's pid."""
-    folder: Path
-    """The folder of the configuration, by the name that the launcher uses."""
+    directory: Path
+    """The directory of the configuration, by the name that the launcher uses."""
 
 
-def launched_from(environ: Mapping[str, str], file: Path, name: str | None) -> Launched | None:
+def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | None) -> LaunchedCluster | None:
     """Return the running cluster of a configuration, if it has a launcher.
 
     Args:
         environ: the environment, which says where this user's clusters are.
         file: the configuration. A cluster that was started from it is found even if its name has changed there since.
         name: the cluster's name in the configuration; None: the file cannot be read, so any cluster that was started
-            from its folder is found.
+            from its directory is found.
     """
     found: list[tuple[int, Path, Path]] = []
-    for directory, known in _running(environ):
-        if known is not None and _is_same(known, file):
+    for directory, known in _iter_running_clusters(environ):
+        if known is not None and _is_same_file(known, file):
             found.append((0, directory, known.parent))
-        elif known is not None and name is None and _is_same(known.parent, file.parent):
+        elif known is not None and name is None and _is_same_file(known.parent, file.parent):
             found.append((1, directory, known.parent))
         elif directory.name == name:
-            found.append((2, directory, stable_name(file.parent)))
-    for _, directory, folder in sorted(found):
-        if (launcher := runtime_directory.launcher_of(directory)) is not None:
-            return Launched(launcher=launcher, folder=folder)
+            found.append((2, directory, build_stable_path(file.parent)))
+    for _, directory, config_directory in sorted(found):
+        if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
+            return LaunchedCluster(launcher_pid=launcher, directory=config_directory)
     return None
 
 
-def folder_of(environ: Mapping[str, str], name: str | None) -> Path | None:
-    """Return the folder of a running cluster's configuration.
+def find_config_directory(environ: Mapping[str, str], name: str | None) -> Path | None:
+    """Return the directory of a running cluster's configuration.
 
     Args:
         environ: the environment, which says where this user's clusters are.
         name: the cluster; None: the only one that runs.
     """
-    files = {directory.name: file for directory, file in _running(environ) if name in {None, directory.name}}
-    possible = possible_clusters(sorted(files))
+    files = {
+        directory.name: file for directory, file in _iter_running_clusters(environ) if name in {None, directory.name}
+    }
+    possible = select_default_clusters(sorted(files))
     file = files[possible[0]] if len(possible) == 1 else None
     return None if file is None else file.parent
 
 
-def take_environment_of(pid: int) -> None:
-    """Give this process the environment and the current folder of another one.
+def adopt_process_environment(pid: int) -> None:
+    """Give this process the environment and the current directory of another one.
 
     Raises:
         OSError: the other process has ended, or this user may not read it; nothing has changed.
     """
     variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    bounded.write(f"the directory of pid {pid}", os.chdir, f"/proc/{pid}/cwd")
+    bounded.write_with_timeout(f"the directory of pid {pid}", os.chdir, f"/proc/{pid}/cwd")
     os.environb.clear()
     for name, is_variable, value in (each.partition(b"=") for each in variables):
         if is_variable:
             os.environb[name] = value
 
 
-def _running(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
+def _iter_running_clusters(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
     """Yield the runtime directories of this user's running clusters, each with its configuration file."""
-    places = (runtime_directory.base_directory(environ), *runtime_directory.other_base_directories(environ))
+    places = (runtime_directory.find_base_directory(environ), *runtime_directory.list_other_base_directories(environ))
     for place in places:
-        # The folder may be missing, or belong to another user.
+        # The directory may be missing, or belong to another user.
         with contextlib.suppress(OSError):
             for directory in place.iterdir():
                 if runtime_directory.is_running(directory):
@@ -102,7 +104,7 @@ def _running(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
                     yield directory, None if known is None else Path(known)
 
 
-def _is_same(one: Path, other: Path) -> bool:
+def _is_same_file(one: Path, other: Path) -> bool:
     try:
         return os.path.samestat(paths.stat(one), paths.stat(other))
     except OSError:

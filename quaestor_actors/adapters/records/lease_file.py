@@ -1,4 +1,4 @@
-"""The file with the registry's lease. After a crash, the next registry actor goes on with it.
+"""The file with the registry's lease. After a crash, the next registry actor continues with it.
 
 It also keeps the incarnations that followers know. So a crash changes nothing in the store, nor for balancers.
 """
@@ -12,44 +12,48 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 
-NAME = "registry.lease"
+LEASE_FILE_NAME = "registry.lease"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RememberedLease:
+class SavedLease:
     """A lease, and the incarnations of locations that other clusters have registered."""
 
     lease: int
     ttl_s: float
     """The time for which the lease was granted."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """See `kept_incarnations` of `core.registry.registrar_state.Registrar`."""
+    """The incarnations of other clusters' locations; see `core.registry.registrar_state.RegistrarState`."""
 
 
 class LeaseFile:
-    """The file in a directory. A damaged file counts as missing."""
+    """The file that holds the registry's lease. A damaged file counts as missing."""
 
     def __init__(self, directory: Path) -> None:
-        """Name the file, without opening it."""
-        self._path = directory / NAME
+        """Store the file's path, without opening it."""
+        self._path = directory / LEASE_FILE_NAME
 
-    def load(self) -> RememberedLease | None:
-        """Return the lease of the former registry actor, or None."""
+    def load(self) -> SavedLease | None:
+        """Return the lease of the previous registry actor, or None."""
         try:
             document = json.loads(self._path.read_text(encoding="utf-8"))
             pairs = document.get("carried", {}).items()
             kept = {str(key): (int(created), int(incarnation)) for key, (created, incarnation) in pairs}
-            return RememberedLease(lease=int(document["lease"]), ttl_s=float(document["ttl_s"]), kept_incarnations=kept)
+            return SavedLease(lease=int(document["lease"]), ttl_s=float(document["ttl_s"]), kept_incarnations=kept)
         except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
             return None
 
-    def save(self, remembered: RememberedLease) -> None:
-        """Write the file.
+    def save(self, saved_lease: SavedLease) -> None:
+        """Write a lease to the file.
 
         Raises:
             OSError: the file could not be written.
         """
-        document = {"lease": remembered.lease, "ttl_s": remembered.ttl_s, "carried": dict(remembered.kept_incarnations)}
+        document = {
+            "lease": saved_lease.lease,
+            "ttl_s": saved_lease.ttl_s,
+            "carried": dict(saved_lease.kept_incarnations),
+        }
         write_atomically(self._path, json.dumps(document))
 
     def exists(self) -> bool:

@@ -22,20 +22,26 @@ from pathlib import Path
 from typing import IO
 
 from quaestor_actors.adapters.machine import proc_stat
-from quaestor_actors.adapters.machine.boot_clock import boot_id
-from quaestor_actors.adapters.records import cluster_marks
-from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
+from quaestor_actors.adapters.machine.boot_clock import read_boot_id
+from quaestor_actors.adapters.records import process_locks
+from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util.running_code import Installation
 
-LOCK_NAME = "launcher.lock"
-SYSTEM_NAME = "system.json"
+LOCK_FILE_NAME = "launcher.lock"
+SYSTEM_FILE_NAME = "system.json"
 ADMIN_PID_NAME = "admin.pid"
 LOGS_ERROR_NAME = "logs.error"
-"""Why the launcher cannot write the log directory. A command might never end if it tried."""
+"""The name of the file that says why the launcher cannot write the log directory.
+
+A command might hang for ever if it tried that itself.
+"""
 COOKIE_COPY_NAME = "groups.cookie"
-"""The cookie that several hosts share: the launcher may have got it from its environment, or its file may hang."""
+"""The name of the copy of the cookie that several hosts share.
+
+The launcher may have got the cookie from its environment, or the original file may hang.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,20 +56,20 @@ class SystemRecord:
     address: str = "127.0.0.1"
     """The address on which it listens. Its clients have to listen on the same one."""
     cookie_file: str | None = None
-    """None: the cookie is in the cluster's runtime directory."""
+    """The path of the cookie; None: it is in the cluster's runtime directory."""
     host: str = ""
     """The name of this host among several; empty: there is only one."""
     configured_as: str = ""
     """The name of this host in the configuration, even if that has only one; empty: it has none."""
     logs: str | None = None
     """Its log directory; None: an earlier version wrote this record."""
-    boot: str | None = field(default_factory=boot_id)
-    """The boot in which it runs; None: an earlier version wrote this record."""
+    boot: str | None = field(default_factory=read_boot_id)
+    """The id of the boot in which the actor system runs; None: an earlier version wrote this record."""
     code: Installation | None = None
-    """The files that it runs; None: unknown."""
+    """The installation of quaestor that the actor system runs; None: unknown."""
 
 
-def base_directory(environ: Mapping[str, str]) -> Path:
+def find_base_directory(environ: Mapping[str, str]) -> Path:
     """Return the directory with the runtime directories of all clusters of this user.
 
     It is QUAESTOR_RUNTIME_DIR if that is set. Otherwise root has /run/quaestor, and other users have `quaestor` below
@@ -76,25 +82,25 @@ def base_directory(environ: Mapping[str, str]) -> Path:
         return Path("/run/quaestor")
     if xdg := environ.get("XDG_RUNTIME_DIR"):
         return Path(xdg) / "quaestor"
-    return _without_login()
+    return _build_temp_base_directory()
 
 
-def _without_login() -> Path:
+def _build_temp_base_directory() -> Path:
     return Path(tempfile.gettempdir()) / f"quaestor-{os.geteuid()}"
 
 
-def other_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
+def list_other_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
     """Return other default directories in which clusters of this user may be.
 
     A login has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.
     """
     if environ.get("QUAESTOR_RUNTIME_DIR") or os.geteuid() == 0:
         return ()
-    places = (Path(f"/run/user/{os.geteuid()}/quaestor"), _without_login())
-    return tuple(place for place in places if place != base_directory(environ))
+    places = (Path(f"/run/user/{os.geteuid()}/quaestor"), _build_temp_base_directory())
+    return tuple(place for place in places if place != find_base_directory(environ))
 
 
-def log_directory(environ: Mapping[str, str], cluster: str) -> Path:
+def find_default_log_directory(environ: Mapping[str, str], cluster: str) -> Path:
     """Return the log directory of a cluster: below QUAESTOR_LOG_DIR, or at the system's usual place."""
     if chosen := environ.get("QUAESTOR_LOG_DIR"):
         return Path(chosen) / cluster
@@ -102,12 +108,12 @@ def log_directory(environ: Mapping[str, str], cluster: str) -> Path:
         return Path("/var/log/quaestor") / cluster
     if state := environ.get("XDG_STATE_HOME"):
         return Path(state) / "quaestor" / cluster
-    if (home := home_of(environ)) is not None:
+    if (home := find_home_directory(environ)) is not None:
         return home / ".local" / "state" / "quaestor" / cluster
-    return _without_login().with_name(f"{_without_login().name}-logs") / cluster
+    return _build_temp_base_directory().with_name(f"{_build_temp_base_directory().name}-logs") / cluster
 
 
-def home_of(environ: Mapping[str, str]) -> Path | None:
+def find_home_directory(environ: Mapping[str, str]) -> Path | None:
     """Return the home of this user; None: there is none, as for a uid without a name in a container."""
     if (home := environ.get("HOME", "")) not in {"", "/"}:
         return Path(home)
@@ -118,15 +124,15 @@ def home_of(environ: Mapping[str, str]) -> Path | None:
     return None if home == "/" else Path(home)
 
 
-def logs_of(environ: Mapping[str, str], directory: Path) -> Path:
+def find_log_directory(environ: Mapping[str, str], directory: Path) -> Path:
     """Return the log directory that a running cluster uses, or else the one that the environment names."""
     record = read_system_record(directory)
     if record is None or record.logs is None:
-        return log_directory(environ, directory.name)
+        return find_default_log_directory(environ, directory.name)
     return Path(record.logs)
 
 
-def make_private(directory: Path, *, variables: str = "QUAESTOR_RUNTIME_DIR or QUAESTOR_LOG_DIR") -> Path:
+def make_private_directory(directory: Path, *, variables: str = "QUAESTOR_RUNTIME_DIR or QUAESTOR_LOG_DIR") -> Path:
     """Create a private directory and its parents. Refuse an existing one that others could have prepared.
 
     Args:
@@ -137,7 +143,7 @@ def make_private(directory: Path, *, variables: str = "QUAESTOR_RUNTIME_DIR or Q
         OperationError: the directory cannot be created, belongs to another user, or others may write in it.
     """
     try:
-        make_folders(directory.parent)
+        make_directories(directory.parent)
         # An existing one is checked below.
         with contextlib.suppress(FileExistsError):
             directory.mkdir(mode=0o700)
@@ -147,12 +153,12 @@ def make_private(directory: Path, *, variables: str = "QUAESTOR_RUNTIME_DIR or Q
             f"cannot create the directory {directory}: {error.strerror}; make it for this user, or name another one in "
             f"{variables}"
         ) from error
-    if fault := _fault_of(directory, found, variables):
-        raise OperationError(f"{directory} is not a directory that only this user can write: {fault}")
+    if problem := _explain_why_not_private(directory, found, variables):
+        raise OperationError(f"{directory} is not a directory that only this user can write: {problem}")
     return directory
 
 
-def _fault_of(directory: Path, found: os.stat_result, variables: str) -> str:
+def _explain_why_not_private(directory: Path, found: os.stat_result, variables: str) -> str:
     """Return why a directory is not private, with the remedy; empty if it is."""
     elsewhere = f"name another one in {variables}"
     if stat.S_ISLNK(found.st_mode):
@@ -164,11 +170,11 @@ def _fault_of(directory: Path, found: os.stat_result, variables: str) -> str:
     return f"others can write in it; chmod go-w {directory}, or {elsewhere}" if found.st_mode & 0o022 else ""
 
 
-def make_folders(directory: Path) -> None:
+def make_directories(directory: Path) -> None:
     """Create a directory and its parents. Whatever the umask is, only this user may write there."""
-    for folder in reversed((directory, *directory.parents)):
-        if not folder.exists():
-            folder.mkdir(mode=0o755, exist_ok=True)
+    for subdirectory in reversed((directory, *directory.parents)):
+        if not subdirectory.exists():
+            subdirectory.mkdir(mode=0o755, exist_ok=True)
 
 
 def write_atomically(path: Path, content: str | bytes, *, is_synced: bool = False) -> None:
@@ -216,17 +222,17 @@ class LauncherLock:
         """
         self._directory = directory
         self._cluster = cluster
-        self._file = self._take_lock()
-        # If the folder of another launcher was removed, its lock is lost, but not its mark. Each launcher sets its mark
-        # before it looks for others, so two that start at once cannot both go on.
-        self._mark = ProcessMark(Role.LAUNCHER, directory)
-        if (holder := _marked_launcher(directory)) is not None:
+        self._file = self._acquire_file_lock()
+        # If the directory of another launcher was removed, its file lock is lost, but not its process lock. Each
+        # launcher takes its process lock before it searches for others, so two that start at once cannot both continue.
+        self._process_lock = ProcessLock(ProcessRole.LAUNCHER, directory)
+        if (holder := _find_launcher_by_process_lock(directory)) is not None:
             self.release()
-            raise self._conflict(holder)
+            raise self._build_conflict_error(holder)
 
-    def _take_lock(self) -> IO[str]:
+    def _acquire_file_lock(self) -> IO[str]:
         # A POSIX record lock: the forked actors, which outlive the launcher, do not inherit it.
-        path = self._directory / LOCK_NAME
+        path = self._directory / LOCK_FILE_NAME
         try:
             file = os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600), "a")
         except OSError as error:
@@ -241,10 +247,10 @@ class LauncherLock:
                 raise OperationError(
                     f"cannot lock {path}: {error.strerror}; name a directory on a local disk in QUAESTOR_RUNTIME_DIR"
                 ) from error
-            raise self._conflict(launcher_of(self._directory)) from error
+            raise self._build_conflict_error(find_launcher_pid(self._directory)) from error
         return file
 
-    def _conflict(self, holder: int | None) -> ConflictError:
+    def _build_conflict_error(self, holder: int | None) -> ConflictError:
         end = shlex.join(("quaestor", "down", "--cluster", self._cluster))
         return ConflictError(
             f"the cluster {self._cluster!r} is running already (launcher pid {holder}): `{end}` stops it; or "
@@ -254,47 +260,47 @@ class LauncherLock:
     def is_lost(self) -> bool:
         """Return whether the locked file was removed or replaced, so that another launcher would not see the lock."""
         try:
-            named = (self._directory / LOCK_NAME).lstat()
+            named = (self._directory / LOCK_FILE_NAME).lstat()
         except OSError:
             return True
         return not os.path.samestat(named, os.fstat(self._file.fileno()))
 
     def renew(self) -> None:
-        """Lock the file that has the name now, and then release the former one.
+        """Lock the file that is at the path now, and then release the previous one.
 
         Raises:
             ConflictError: another launcher has locked it.
             OperationError: the file cannot be written.
         """
-        former, self._file = self._file, self._take_lock()
-        former.close()
+        previous, self._file = self._file, self._acquire_file_lock()
+        previous.close()
 
     def release(self) -> None:
         """Release the lock."""
         self._file.close()
-        self._mark.remove()
+        self._process_lock.release()
 
 
-def launcher_of(directory: Path) -> int | None:
+def find_launcher_pid(directory: Path) -> int | None:
     """Return the pid of the other process that is the launcher in a cluster's directory, or None."""
     try:
-        with (directory / LOCK_NAME).open("r+", encoding="utf-8") as file:
+        with (directory / LOCK_FILE_NAME).open("r+", encoding="utf-8") as file:
             # struct flock of fcntl(2); F_GETLK returns the owner of the lock, without taking it.
             question = struct.pack("@hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
             kind, _, _, _, pid = struct.unpack("@hhqqi4x", fcntl.fcntl(file, fcntl.F_GETLK, question))
     except OSError:
-        return _marked_launcher(directory)
-    return _marked_launcher(directory) if kind == fcntl.F_UNLCK else int(pid)
+        return _find_launcher_by_process_lock(directory)
+    return _find_launcher_by_process_lock(directory) if kind == fcntl.F_UNLCK else int(pid)
 
 
-def _marked_launcher(directory: Path) -> int | None:
-    """Return the pid of the other process that launched the cluster, even if its folder was removed, or None."""
-    launcher = cluster_marks.find(Role.LAUNCHER, directory)
-    unmarked = cluster_marks.unmarked_launchers(directory.parent)
+def _find_launcher_by_process_lock(directory: Path) -> int | None:
+    """Return the pid of the other process that launched the cluster, even if its directory was removed, or None."""
+    launcher = process_locks.find_lock_holder(ProcessRole.LAUNCHER, directory)
+    unmarked = process_locks.find_launchers_without_lock(directory.parent)
     return unmarked.get(directory.absolute()) if launcher is None else launcher.pid
 
 
-def read_admin(directory: Path) -> ProcessId | None:
+def read_admin_process(directory: Path) -> ProcessId | None:
     """Return the recorded process of a cluster's actor system, dead or alive; None: there is no record."""
     try:
         pid, ticks = (directory / ADMIN_PID_NAME).read_text(encoding="ascii").split()
@@ -303,43 +309,43 @@ def read_admin(directory: Path) -> ProcessId | None:
         return None
 
 
-def admin_text(process: ProcessId) -> bytes:
-    """Return the published form of an actor system's process, for `ADMIN_PID_NAME`."""
+def serialize_admin_process(process: ProcessId) -> bytes:
+    """Return the content of the file `ADMIN_PID_NAME` for an actor system's process."""
     return f"{process.pid} {process.start_ticks}".encode()
 
 
-def running_admin(directory: Path) -> ProcessId | None:
+def find_running_admin(directory: Path) -> ProcessId | None:
     """Return the recorded process of a cluster's actor system, if it runs.
 
     A runtime directory on a disk survives a reboot. After that, another program may have the same pid and start time.
     """
-    admin = read_admin(directory)
-    if admin is None or proc_stat.start_ticks(admin.pid) != admin.start_ticks:
+    admin = read_admin_process(directory)
+    if admin is None or proc_stat.read_start_ticks(admin.pid) != admin.start_ticks:
         return None
     record = read_system_record(directory)
     if record is not None and record.boot is not None:
-        return admin if record.boot == boot_id() else None
+        return admin if record.boot == read_boot_id() else None
     # It is starting, or of an earlier version.
     try:
-        return admin if proc_stat.read(f"/proc/{admin.pid}/cmdline").startswith(b"quaestor: ") else None
+        return admin if proc_stat.read_small_file(f"/proc/{admin.pid}/cmdline").startswith(b"quaestor: ") else None
     except (FileNotFoundError, ProcessLookupError):
         return None
 
 
 def is_running(directory: Path) -> bool:
     """Return whether a cluster's actor system runs and has published its address."""
-    return running_admin(directory) is not None and read_system_record(directory) is not None
+    return find_running_admin(directory) is not None and read_system_record(directory) is not None
 
 
-def system_text(record: SystemRecord) -> bytes:
-    """Return the published form of a record, for `SYSTEM_NAME`."""
+def serialize_system_record(record: SystemRecord) -> bytes:
+    """Return the content of the file `SYSTEM_FILE_NAME` for a record."""
     return json.dumps(asdict(record)).encode()
 
 
 def read_system_record(directory: Path) -> SystemRecord | None:
     """Return the published record of the actor system, or None if there is no usable one."""
     try:
-        document = {"boot": None, **json.loads((directory / SYSTEM_NAME).read_text(encoding="utf-8"))}
+        document = {"boot": None, **json.loads((directory / SYSTEM_FILE_NAME).read_text(encoding="utf-8"))}
         document["code"] = Installation(*document["code"]) if document.get("code") else None
         # A later version may have written more fields.
         return SystemRecord(

@@ -1,4 +1,4 @@
-"""How the peers daemon of an agent's `user` learns of its cluster's etcd: it cannot enter the runtime directory.
+"""Gives the peers daemon of an agent's `user` its etcd settings: it cannot enter the runtime directory.
 
 It asks the launcher at an abstract Unix socket, and gets files for a directory of its own: `stores.json`, the files
 that this names, and a certificate for messages between hosts. It never gets the cookie.
@@ -18,53 +18,53 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
 
 TIMEOUT_S = 10.0
-_BYTES_AS_TEXT = "latin-1"
+_BINARY_SAFE_ENCODING = "latin-1"
 
 
-def derive_address(directory: Path) -> str:
+def derive_socket_address(directory: Path) -> str:
     """Return the address at which the launcher of a runtime directory listens."""
-    return f"\0quaestor-etcd-{_digest(directory)}"
+    return f"\0quaestor-etcd-{_hash_directory_path(directory)}"
 
 
-def locate_copy(directory: Path) -> Path:
+def build_copy_directory_path(directory: Path) -> Path:
     """Return where the peers daemon keeps the files of a cluster, below its working directory."""
-    return Path(f"cluster-{_digest(directory)}").absolute()
+    return Path(f"cluster-{_hash_directory_path(directory)}").absolute()
 
 
-def _digest(directory: Path) -> str:
+def _hash_directory_path(directory: Path) -> str:
     return hashlib.sha256(os.fsencode(directory.absolute())).hexdigest()[:16]
 
 
-def send_answer(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
+def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
     """Send files by name, or why there are none. They travel in a file in memory, so that the sender never waits.
 
     Raises:
         OSError: the other side has gone.
     """
-    texts = {name: content.decode(_BYTES_AS_TEXT) for name, content in files.items()}
+    texts = {name: content.decode(_BINARY_SAFE_ENCODING) for name, content in files.items()}
     with os.fdopen(system_calls.memfd_create("quaestor-etcd"), "w+b") as file:
         file.write(json.dumps({"files": texts, "refusal": refusal}).encode())
         file.seek(0)
         socket.send_fds(connection, [b"\n"], [file.fileno()])
 
 
-def update_copy(directory: Path) -> None:
+def update_copied_files(directory: Path) -> None:
     """Ask the launcher of a runtime directory for its files, and write those that have changed.
 
     Raises:
         OperationError: it does not answer or refuses, or the files cannot be written.
     """
     try:
-        answer = json.loads(_ask(directory))
+        answer = json.loads(_request_files(directory))
     except OSError as error:
         raise OperationError(f"its launcher does not answer: {error.strerror or error}") from error
     if answer["refusal"]:
         raise OperationError(answer["refusal"])
-    copy = locate_copy(directory)
+    copy = build_copy_directory_path(directory)
     try:
         copy.mkdir(mode=0o700, exist_ok=True)
         for name, text in answer["files"].items():
-            path, content = copy / name, text.encode(_BYTES_AS_TEXT)
+            path, content = copy / name, text.encode(_BINARY_SAFE_ENCODING)
             if not path.exists() or path.read_bytes() != content:
                 write_atomically(path, content)
         for path in copy.iterdir():
@@ -74,10 +74,10 @@ def update_copy(directory: Path) -> None:
         raise OperationError(f"cannot write {copy}: {error.strerror}") from error
 
 
-def _ask(directory: Path) -> bytes:
+def _request_files(directory: Path) -> bytes:
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(TIMEOUT_S)
-        connection.connect(derive_address(directory))
+        connection.connect(derive_socket_address(directory))
         # Anyone may take an abstract address, and only root starts members as other users.
         if (uid := read_peer_uid(connection)) != 0:
             raise OperationError(f"a process of uid {uid} answers in place of its launcher")

@@ -10,13 +10,13 @@ from typing import NamedTuple
 
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.agent import keeps_etcd
+from quaestor_actors.core.etcd.agent import manages_etcd
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
-NAME = "stores.json"
+STORES_FILE_NAME = "stores.json"
 IDENTITY_NAME = "groups.identity"
-"""In the copy that another user gets, a certificate with its key takes the place of the cookie."""
+"""The name of the file with a certificate and key, which replace the cookie in another user's copy."""
 
 
 class ClusterHost(NamedTuple):
@@ -25,12 +25,12 @@ class ClusterHost(NamedTuple):
     name: str
     address: str
     cookie_file: str
-    """The cookie, or the identity that takes its place."""
+    """The path of the cookie, or of the identity that takes its place."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterStores:
-    """The etcd of a cluster, and its extent."""
+    """A cluster's etcd servers, with what the peers daemon must know about its hosts and services."""
 
     stores: tuple[StoreSpec, ...]
     """Empty: the cluster has no etcd."""
@@ -43,8 +43,8 @@ class ClusterStores:
     """This host; None: it is the only one, or an earlier version has written the file."""
 
 
-def text_of(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
-    """Return the content of the file.
+def serialize_stores(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
+    """Return the content of `stores.json` for a cluster.
 
     Args:
         spec: the cluster.
@@ -57,15 +57,15 @@ def text_of(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
     document = {
         "stores": stores,
         "has_other_hosts": spec.has_other_hosts,
-        "keeps_etcd": keeps_etcd(spec),
+        "keeps_etcd": manages_etcd(spec),
         "services": services,
         "host": own if spec.has_other_hosts else None,
     }
     return json.dumps(document).encode()
 
 
-def read(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStores | None:
-    """Return what the file in a cluster's runtime directory says; None: there is none, or it is of another version.
+def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStores | None:
+    """Return the content of a cluster's `stores.json`; None if it is missing or of another version.
 
     Args:
         directory: the runtime directory, or a copy of its files. Relative paths begin there.
@@ -75,18 +75,18 @@ def read(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStor
         OSError: it cannot be read, for example because the directory belongs to another user.
     """
 
-    def locate(path: str | None) -> str | None:
+    def resolve_path(path: str | None) -> str | None:
         return None if path is None else str(directory / path)
 
     try:
-        document = json.loads((directory / NAME).read_text(encoding="utf-8"))
+        document = json.loads((directory / STORES_FILE_NAME).read_text(encoding="utf-8"))
         stores = tuple(
             StoreSpec(
                 endpoints=tuple((str(host), int(port)) for host, port in each["endpoints"]),
                 use_tls=bool(each["use_tls"]),
-                tls=ClientTls(**{name: locate(path) for name, path in each["tls"].items()}),
+                tls=ClientTls(**{name: resolve_path(path) for name, path in each["tls"].items()}),
                 user=each["user"],
-                password_file=locate(each["password_file"]),
+                password_file=resolve_path(each["password_file"]),
             )
             for each in document["stores"]
         )

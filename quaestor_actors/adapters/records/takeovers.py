@@ -1,4 +1,4 @@
-"""Counts how often a new process has taken over a lease, so that a process that keeps crashing keeps none alive."""
+"""Counts how often new processes have adopted a lease, so that a crash loop does not keep it alive."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from quaestor_actors.core.restart import Takeovers
 log = logging.getLogger(__name__)
 
 
-def may_take_over(path: Path, *, now: float, ttl_s: float) -> bool:
-    """Count a start that has found the lease of a previous process, and return whether it may go on with that lease.
+def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
+    """Count a start that found a previous process's lease, and return whether it may keep that lease.
 
     Args:
         path: the file with the count.

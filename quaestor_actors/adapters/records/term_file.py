@@ -1,7 +1,7 @@
 """The file with the host's term: how long the host may run floating members, and which ones.
 
 Three processes read it: the next coordinator after a crash, an agent's supervisor before it starts a floating member,
-and the warden.
+and the fencing watchdog.
 """
 
 from __future__ import annotations
@@ -12,71 +12,73 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.boot_clock import boot_id
+from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.core.hosts.grants import Term
+from quaestor_actors.core.hosts.grants import LeaseTerm
 from quaestor_actors.core.spec import Slot
 
-NAME = "floating.term"
+TERM_FILE_NAME = "floating.term"
 
-VERSION = 1
+FORMAT_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RememberedTerm:
+class SavedTerm:
     """A host's term, and the members that it entitles the host to run."""
 
-    term: Term | None
+    term: LeaseTerm | None
     margin_s: float
     """How long before the end of the term floating members are killed."""
     agents: frozenset[str] = frozenset()
-    """The floating agents, including former ones whose members may still run."""
-    granted: Mapping[Slot, int] = field(default_factory=dict)
+    """The floating agents, including previous ones whose members may still run."""
+    tokens_by_slot: Mapping[Slot, int] = field(default_factory=dict)
     """The members that may run, each with its fencing token."""
 
     @property
     def stops_at(self) -> float:
-        """From when on no floating member may run, by the clock since boot."""
+        """The time from which no floating member may run, in seconds since the boot."""
         return -math.inf if self.term is None else self.term.ends_at - self.margin_s
 
 
 class TermFile:
-    """The file in a directory. A damaged file, or one of an earlier boot, counts as missing."""
+    """The file that holds the host's term. A damaged file, or one of an earlier boot, counts as missing."""
 
     def __init__(self, directory: Path) -> None:
-        """Name the file, without opening it."""
-        self._path = directory / NAME
+        """Store the file's path, without opening it."""
+        self._path = directory / TERM_FILE_NAME
 
-    def load(self) -> RememberedTerm | None:
+    def load(self) -> SavedTerm | None:
         """Return the last term that was saved, or None."""
         try:
             document = json.loads(self._path.read_text(encoding="utf-8"))
-            if (document["version"], document["boot"]) != (VERSION, boot_id()):
+            if (document["version"], document["boot"]) != (FORMAT_VERSION, read_boot_id()):
                 return None
             term = document["term"]
-            return RememberedTerm(
-                term=None if term is None else Term(lease=int(term["lease"]), ends_at=float(term["ends_at"])),
+            return SavedTerm(
+                term=None if term is None else LeaseTerm(lease=int(term["lease"]), ends_at=float(term["ends_at"])),
                 margin_s=float(document["margin_s"]),
                 agents=frozenset(map(str, document["agents"])),
-                granted={Slot(str(agent), int(number)): int(token) for agent, number, token in document["granted"]},
+                tokens_by_slot={
+                    Slot(str(agent), int(number)): int(token) for agent, number, token in document["granted"]
+                },
             )
         except (FileNotFoundError, ValueError, KeyError, TypeError):
             return None
 
-    def save(self, remembered: RememberedTerm) -> None:
-        """Write the file.
+    def save(self, saved_term: SavedTerm) -> None:
+        """Write a term to the file.
 
         Raises:
             OSError: the file could not be written.
         """
-        term = remembered.term
+        term = saved_term.term
         document = {
-            "version": VERSION,
-            "boot": boot_id(),
+            "version": FORMAT_VERSION,
+            "boot": read_boot_id(),
             "term": None if term is None else {"lease": term.lease, "ends_at": term.ends_at},
-            "margin_s": remembered.margin_s,
-            "agents": sorted(remembered.agents),
-            "granted": [[slot.agent, slot.number, token] for slot, token in sorted(remembered.granted.items())],
+            "margin_s": saved_term.margin_s,
+            "agents": sorted(saved_term.agents),
+            "granted": [[slot.agent, slot.number, token] for slot, token in sorted(saved_term.tokens_by_slot.items())],
         }
         write_atomically(self._path, json.dumps(document))
 
@@ -84,7 +86,7 @@ class TermFile:
         """Remove the file, if it exists."""
         self._path.unlink(missing_ok=True)
 
-    def refusal(self, slot: Slot, token: int, *, now: float) -> str | None:
+    def explain_start_refusal(self, slot: Slot, token: int, *, now: float) -> str | None:
         """Return why a floating member must not start now, or None if it may.
 
         Args:
@@ -93,7 +95,7 @@ class TermFile:
             now: seconds of the clock since boot.
         """
         found = self.load()
-        if found is None or found.granted.get(slot) != token:
+        if found is None or found.tokens_by_slot.get(slot) != token:
             return "this host may not run it now"
         if now >= found.stops_at:
             return "this host may not run it any more: its lease could not be kept alive"

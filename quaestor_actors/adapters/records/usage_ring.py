@@ -1,7 +1,7 @@
-"""The last hour of processor time, memory and load of a host's members.
+"""The last hour of CPU time, memory and load of a host's members.
 
-Each step of the hour has a file, which the same step of the next hour replaces. So the folder never grows, and the hour
-outlives every restart. A file has the time in its first line, and a line of JSON for each member.
+Each step of the hour has a file, which the same step of the next hour replaces. So the directory never grows, and the
+hour outlives every restart. A file has the time in its first line, and a line of JSON for each member.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from pathlib import Path
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.util import bounded, paths
 
-FOLDER = "usage"
-"""In the cluster's log directory."""
-STEP_S = 60.0
-"""Each step reads all processes of the machine, and an idle API must take next to no processor time."""
-SPAN_S = 3600.0
+USAGE_DIRECTORY_NAME = "usage"
+"""The name of the samples' directory, which is in the cluster's log directory."""
+SAMPLE_INTERVAL_S = 60.0
+"""The seconds between two samples. Each reads all processes, and an idle API must use almost no CPU."""
+RETENTION_S = 3600.0
 
 Sample = tuple[float | None, int | None, float | None]
-"""Per cent of one processor, resident bytes, and load."""
+"""A member's usage: percent of one CPU, resident bytes, and load."""
 
 
 def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
-    """Write one step.
+    """Write the samples of all members for one step of the hour.
 
     Args:
         logs: the cluster's log directory.
@@ -37,10 +37,15 @@ def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
     # The encoder is called once for all members. A quote within a name has a backslash.
     lines = json.dumps([[member, *sample] for member, sample in samples.items()], separators=(",", ":"))[1:-1]
     text = lines.replace('],["', ']\n["')
-    bounded.write(logs / FOLDER, _write, logs / FOLDER / str(int(at % SPAN_S // STEP_S)), f"{at:.1f}\n{text}\n")
+    bounded.write_with_timeout(
+        logs / USAGE_DIRECTORY_NAME,
+        _write_step_file,
+        logs / USAGE_DIRECTORY_NAME / str(int(at % RETENTION_S // SAMPLE_INTERVAL_S)),
+        f"{at:.1f}\n{text}\n",
+    )
 
 
-def _write(path: Path, text: str) -> None:
+def _write_step_file(path: Path, text: str) -> None:
     path.parent.mkdir(mode=0o700, exist_ok=True)
     write_atomically(path, text)
 
@@ -51,22 +56,24 @@ def read_samples(logs: Path, member: str, now: float) -> list[tuple[float, Sampl
     Raises:
         UnresponsiveError: the directory does not answer.
     """
-    beginning = f"\n[{json.dumps(member)},".encode()
-    found = bounded.read(logs / FOLDER, _read_all, logs / FOLDER, beginning)
+    line_prefix = f"\n[{json.dumps(member)},".encode()
+    found = bounded.read_with_timeout(
+        logs / USAGE_DIRECTORY_NAME, _read_member_samples, logs / USAGE_DIRECTORY_NAME, line_prefix
+    )
     # A clock that was set back leaves samples in the future.
-    recent = [each for each in found if each is not None and now - SPAN_S <= each[0] <= now + 1]
+    recent = [each for each in found if each is not None and now - RETENTION_S <= each[0] <= now + 1]
     return sorted(recent, key=lambda each: each[0])
 
 
-def _read_all(directory: Path, beginning: bytes) -> list[tuple[float, Sample] | None]:
-    return [_sample_in(path, beginning) for path in directory.glob("[0-9]*")]
+def _read_member_samples(directory: Path, line_prefix: bytes) -> list[tuple[float, Sample] | None]:
+    return [_read_sample(path, line_prefix) for path in directory.glob("[0-9]*")]
 
 
-def _sample_in(path: Path, beginning: bytes) -> tuple[float, Sample] | None:
-    """Return the time of a step, and the line that begins so; None: it has none, or a power cut has damaged it."""
+def _read_sample(path: Path, line_prefix: bytes) -> tuple[float, Sample] | None:
+    """Return a file's time and the sample in its line with a prefix; None if that is missing or damaged."""
     try:
         content = paths.read_regular(path)
-        start = content.index(beginning) + 1
+        start = content.index(line_prefix) + 1
         _, cpu_percent, memory_bytes, load = json.loads(content[start : content.index(b"\n", start)])
         return float(content[: content.index(b"\n")]), (cpu_percent, memory_bytes, load)
     except (OSError, ValueError):

@@ -13,70 +13,74 @@ import grpc
 from envoy.service.load_stats.v3 import lrs_pb2
 from google.protobuf.message import DecodeError
 
-from quaestor_actors.adapters.xds.streams import version_of
-from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.adapters.xds.streams import format_client_version
+from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.traffic import ClientReport
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.call_reports import AbandonedCalls, LocalityCalls, attribute_calls
-from quaestor_actors.core.xds.localities import Service
-from quaestor_actors.core.xds.user_agents import dialect_of
+from quaestor_actors.core.xds.call_reports import AbandonedCallDetector, LocalityCalls, attribute_calls
+from quaestor_actors.core.xds.localities import XdsService
+from quaestor_actors.core.xds.user_agents import detect_dialect
 
-INTERVAL_S = 1
-"""gRPC's C core reports no more often."""
+REPORT_INTERVAL_S = 1
+"""The seconds between a client's reports. gRPC's C core does not report more often."""
 
-PAUSE_S = 0.25
-"""After each report, so that a client that ignores the interval cannot occupy the loop."""
+DELAY_AFTER_REPORT_S = 0.25
+"""The delay after each report, so that a client that ignores the interval cannot occupy the loop."""
 
 MAX_ENTRIES = 10_000
-"""Of one report, so many services are read, and so many localities in all."""
+"""The maximum number of services, and of localities in total, that are read of one report."""
 
 OnCalls = Callable[[ClientReport], None]
 
-_SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
+_LRS_SERVICE_NAME = "envoy.service.load_stats.v3.LoadReportingService"
 
 
-class CallReports:
-    """Serves the streams, on the loop."""
+class CallReportService:
+    """The LRS service, which reads the clients' streams of call reports on the event loop."""
 
-    def __init__(self, services: Mapping[str, Service], on_calls: OnCalls) -> None:
-        """Take the services by their names in xDS, which change, and the receiver of all reports."""
+    def __init__(self, services: Mapping[str, XdsService], on_calls: OnCalls) -> None:
+        """Store the live mapping of services by xDS name, and the callback that gets all reports."""
         self._services = services
         self._on_calls = on_calls
 
-    def add_to(self, server: grpc.aio.Server) -> None:
-        """Make a server take reports."""
-        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(self._serve)
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_SERVICE, {"StreamLoadStats": handler}),))
+    def add_to_server(self, server: grpc.aio.Server) -> None:
+        """Register this service with a gRPC server."""
+        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(self._serve_stream)
+        server.add_generic_rpc_handlers(
+            (grpc.method_handlers_generic_handler(_LRS_SERVICE_NAME, {"StreamLoadStats": handler}),)
+        )
 
-    async def _serve(self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]) -> None:
-        first = await _read(context)
+    async def _serve_stream(self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+        first = await _read_report(context)
         if first is None:
             return
         # Frontends pass reports on to each other, so a counter would not do.
         client = f"xds/{secrets.token_hex(8)}"
         # Envoy counts what HTTP calls an error of the server, and gRPC every status but OK.
-        has_caller_errors = not dialect_of(first.node.user_agent_name, version_of(first.node)).is_envoy
+        has_caller_errors = not detect_dialect(first.node.user_agent_name, format_client_version(first.node)).is_envoy
         response = lrs_pb2.LoadStatsResponse(send_all_clusters=True)
-        response.load_reporting_interval.FromSeconds(INTERVAL_S)
+        response.load_reporting_interval.FromSeconds(REPORT_INTERVAL_S)
         await context.write(response.SerializeToString())
         busy: set[tuple[str, str]] = set()
-        abandoned = AbandonedCalls()
+        abandoned = AbandonedCallDetector()
         try:
-            while (report := await _read(context)) is not None:
-                by_service = _by_service(report)
-                calls = self._attribute(by_service if has_caller_errors else abandoned.add_to(by_service))
+            while (report := await _read_report(context)) is not None:
+                by_service = _group_by_service(report)
+                calls = self._attribute_to_locations(
+                    by_service if has_caller_errors else abandoned.add_abandoned_calls(by_service)
+                )
                 # A report leaves out the services without calls.
                 for service in busy | calls.keys():
                     self._on_calls(ClientReport(client, service, *calls.get(service, ({}, {})), has_caller_errors))
                 busy = {service for service, (_, running) in calls.items() if running}
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(DELAY_AFTER_REPORT_S)
         finally:
             for service in busy:
                 self._on_calls(ClientReport(client, service, {}, {}, has_caller_errors))
 
-    def _attribute(
+    def _attribute_to_locations(
         self, report: Mapping[str, Sequence[LocalityCalls]]
-    ) -> dict[tuple[str, str], tuple[dict[Location, Calls], dict[Location, int]]]:
+    ) -> dict[tuple[str, str], tuple[dict[Location, CallCounts], dict[Location, int]]]:
         found = {}
         for name, reported in report.items():
             if (service := self._services.get(name)) is not None:
@@ -87,7 +91,7 @@ class CallReports:
         return found
 
 
-async def _read(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.LoadStatsRequest | None:
+async def _read_report(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.LoadStatsRequest | None:
     """Return the next report; None: the client has ended the stream."""
     raw = await context.read()
     try:
@@ -96,7 +100,7 @@ async def _read(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.LoadStat
         await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the request is not a message of LRS")
 
 
-def _by_service(report: lrs_pb2.LoadStatsRequest) -> Mapping[str, Sequence[LocalityCalls]]:
+def _group_by_service(report: lrs_pb2.LoadStatsRequest) -> Mapping[str, Sequence[LocalityCalls]]:
     clusters = islice(report.cluster_stats, MAX_ENTRIES)
     entries = ((cluster.cluster_name, each) for cluster in clusters for each in cluster.upstream_locality_stats)
     found = defaultdict[str, list[LocalityCalls]](list)
@@ -104,10 +108,10 @@ def _by_service(report: lrs_pb2.LoadStatsRequest) -> Mapping[str, Sequence[Local
         found[name].append(
             LocalityCalls(
                 locality=each.locality.zone,
-                succeeded=each.total_successful_requests,
-                failed=each.total_error_requests,
-                running=each.total_requests_in_progress,
-                issued=each.total_issued_requests,
+                succeeded_calls=each.total_successful_requests,
+                failed_calls=each.total_error_requests,
+                running_calls=each.total_requests_in_progress,
+                issued_calls=each.total_issued_requests,
             )
         )
     return found

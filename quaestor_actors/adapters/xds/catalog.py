@@ -1,4 +1,4 @@
-"""The present resources of all services, as messages. `core.xds.stream` decides which of them a client gets."""
+"""The current resources of all services, as messages. `core.xds.stream` decides which of them a client gets."""
 
 from __future__ import annotations
 
@@ -11,14 +11,20 @@ from google.protobuf import any_pb2
 
 from quaestor_actors.adapters.xds import resources
 from quaestor_actors.core.spec import ServiceSpec
-from quaestor_actors.core.xds.localities import Policy, Service, ServiceTls, choose_policy, localities
-from quaestor_actors.core.xds.stream import Kind, Response
-from quaestor_actors.core.xds.user_agents import Dialect
+from quaestor_actors.core.xds.localities import (
+    ServiceTls,
+    XdsBalancingPolicy,
+    XdsService,
+    build_localities,
+    choose_policy,
+)
+from quaestor_actors.core.xds.stream import ResourceKind, XdsResponse
+from quaestor_actors.core.xds.user_agents import ClientDialect
 
-TYPE_URLS: Mapping[Kind, str] = {
-    Kind.CLUSTER: "type.googleapis.com/envoy.config.cluster.v3.Cluster",
-    Kind.ENDPOINTS: "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
-    Kind.LISTENER: "type.googleapis.com/envoy.config.listener.v3.Listener",
+TYPE_URLS: Mapping[ResourceKind, str] = {
+    ResourceKind.CLUSTER: "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+    ResourceKind.ENDPOINTS: "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
+    ResourceKind.LISTENER: "type.googleapis.com/envoy.config.listener.v3.Listener",
 }
 
 _Resource = tuple[str, any_pb2.Any]
@@ -28,141 +34,162 @@ So a balancer that has restarted, or another one, has the same version for the s
 """
 
 
-class Services:
+class ServiceResourceCache:
     """All services, by their names in xDS, and their resources. Clients that get the same one share it."""
 
     def __init__(self, find_spec: Callable[[str], ServiceSpec]) -> None:
-        """Begin without knowing anything but the settings."""
+        """Start without services; `find_spec` returns the settings of a service by its name."""
         self.is_complete = False
-        """Whether all services are known. Before that, no client hears that a service has no members."""
-        self.known: dict[str, Service] = {}
-        """A service stays here when its last member has gone, because clients such as Envoy refer to it by name."""
-        self.encoded: dict[tuple[Response, bool], bytes] = {}
-        """The latest responses, and whether they are deltas."""
+        """Whether all services are known. Before that, no client is told that a service has no members."""
+        self.services_by_name: dict[str, XdsService] = {}
+        """The services by name. One without members stays, because clients such as Envoy refer to its name."""
+        self.encoded_responses: dict[tuple[XdsResponse, bool], bytes] = {}
+        """The latest encoded responses, by response and whether it is a delta."""
         self._find_spec = find_spec
-        self._made: dict[str, tuple[Service, dict[tuple[Kind, Dialect, str | None], _Resource]]] = {}
+        self._resources_by_service: dict[
+            str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _Resource]]
+        ] = {}
         """The resources of known services, with the state from which they were made."""
 
-    def find_resource(self, kind: Kind, name: str, dialect: Dialect, host: str) -> _Resource | None:
+    def find_resource(self, kind: ResourceKind, name: str, dialect: ClientDialect, host: str) -> _Resource | None:
         """Return a resource for a client on a host; None: it is not known yet."""
-        if kind is Kind.LISTENER:
-            return _listener(self._find_spec(name))
+        if kind is ResourceKind.LISTENER:
+            return _build_listener(self._find_spec(name))
         if not self.is_complete:
             return None
-        service = self.known.get(name)
+        service = self.services_by_name.get(name)
         if service is None:
-            return _nowhere(name) if kind is Kind.ENDPOINTS else _cluster(Service(spec=self._find_spec(name)), dialect)
-        if kind is Kind.ENDPOINTS and service.is_unfinished:
+            return (
+                _build_empty_endpoints(name)
+                if kind is ResourceKind.ENDPOINTS
+                else _build_cluster(XdsService(spec=self._find_spec(name)), dialect)
+            )
+        if kind is ResourceKind.ENDPOINTS and service.is_awaiting_addresses:
             return None
-        if name not in self._made or self._made[name][0] is not service:
-            self._made[name] = service, {}
-        made = self._made[name][1]
-        preferred_host = host if host in service.preferring_hosts else None
+        if name not in self._resources_by_service or self._resources_by_service[name][0] is not service:
+            self._resources_by_service[name] = service, {}
+        made = self._resources_by_service[name][1]
+        preferred_host = host if host in service.hosts_preferring_local else None
         key = kind, dialect, preferred_host
         if key not in made:
-            is_cluster = kind is Kind.CLUSTER
-            made[key] = _cluster(service, dialect) if is_cluster else _endpoints(service, dialect, preferred_host)
+            is_cluster = kind is ResourceKind.CLUSTER
+            made[key] = (
+                _build_cluster(service, dialect) if is_cluster else _build_endpoints(service, dialect, preferred_host)
+            )
         return made[key]
 
 
-class Catalog:
-    """The resources as one client gets them; the `Catalog` of `core.xds.stream`."""
+class ClientCatalog:
+    """The resources as one client gets them; the `ClientCatalog` of `core.xds.stream`."""
 
-    def __init__(self, services: Services, dialect: Dialect, host: str) -> None:
-        """Take the services, which change, the kind of the client, and its host."""
+    def __init__(self, services: ServiceResourceCache, dialect: ClientDialect, host: str) -> None:
+        """Store the shared, changing services, and the client's dialect and host."""
         self._services = services
         self._dialect = dialect
         self._host = host
 
-    def names(self, kind: Kind) -> Collection[str] | None:
+    def list_names(self, kind: ResourceKind) -> Collection[str] | None:
         """Return the names of all services. Their listeners are for gRPC clients, which name the one that they need."""
-        if kind is Kind.LISTENER:
+        if kind is ResourceKind.LISTENER:
             return ()
-        return self._services.known.keys() if self._services.is_complete else None
+        return self._services.services_by_name.keys() if self._services.is_complete else None
 
     def has_members(self, name: str) -> bool:
         """Return whether a service has members, or may have some."""
-        service = self._services.known.get(name)
-        return not self._services.is_complete if service is None else service.is_unfinished or bool(service.members)
+        service = self._services.services_by_name.get(name)
+        return (
+            not self._services.is_complete
+            if service is None
+            else service.is_awaiting_addresses or bool(service.members)
+        )
 
-    def version(self, kind: Kind, name: str) -> str | None:
+    def get_version(self, kind: ResourceKind, name: str) -> str | None:
         """Return the version of a resource; None: it is not known yet."""
-        found = self._find(kind, name)
+        found = self._find_resource(kind, name)
         return None if found is None else found[0]
 
-    def encoded(self, response: Response, *, is_delta: bool) -> bytes:
+    def encode_response(self, response: XdsResponse, *, is_delta: bool) -> bytes:
         """Return a response as bytes. Clients that follow the same services share them."""
-        key, encoded = (response, is_delta), self._services.encoded
-        if key not in encoded:
-            if len(encoded) >= _KEPT_RESPONSES:
-                encoded.clear()
-            encoded[key] = self._delta(response) if is_delta else self._state_of_the_world(response)
-        return encoded[key]
+        key, cache = (response, is_delta), self._services.encoded_responses
+        if key not in cache:
+            if len(cache) >= _MAX_CACHED_RESPONSES:
+                cache.clear()
+            cache[key] = self._encode_delta(response) if is_delta else self._encode_state_of_the_world(response)
+        return cache[key]
 
-    def _find(self, kind: Kind, name: str) -> _Resource | None:
+    def _find_resource(self, kind: ResourceKind, name: str) -> _Resource | None:
         return self._services.find_resource(kind, name, self._dialect, self._host)
 
-    def _resource(self, kind: Kind, name: str) -> _Resource:
-        found = self._find(kind, name)
+    def _require_resource(self, kind: ResourceKind, name: str) -> _Resource:
+        found = self._find_resource(kind, name)
         # Its version was asked a moment ago, on the same thread.
         assert found is not None  # noqa: S101
         return found
 
-    def _state_of_the_world(self, response: Response) -> bytes:
+    def _encode_state_of_the_world(self, response: XdsResponse) -> bytes:
         message = discovery_pb2.DiscoveryResponse(
             type_url=TYPE_URLS[response.kind],
             version_info=response.version,
             nonce=response.version,
-            resources=(self._resource(response.kind, name)[1] for name in response.names),
+            resources=(self._require_resource(response.kind, name)[1] for name in response.names),
         )
         return bytes(message.SerializeToString())
 
-    def _delta(self, response: Response) -> bytes:
+    def _encode_delta(self, response: XdsResponse) -> bytes:
         message = discovery_pb2.DeltaDiscoveryResponse(
             type_url=TYPE_URLS[response.kind],
             system_version_info=response.version,
             nonce=response.version,
-            removed_resources=response.removed,
+            removed_resources=response.removed_names,
         )
         for name in response.names:
-            version, content = self._resource(response.kind, name)
+            version, content = self._require_resource(response.kind, name)
             message.resources.add(name=name, version=version, resource=content)
         return bytes(message.SerializeToString())
 
 
-_KEPT_RESPONSES = 64
+_MAX_CACHED_RESPONSES = 64
 
-_KEPT_RESOURCES = 1024
-
-
-@lru_cache(maxsize=_KEPT_RESOURCES)
-def _listener(spec: ServiceSpec) -> _Resource:
-    return _versioned(resources.listener(spec))
+_MAX_CACHED_RESOURCES = 1024
 
 
-def _cluster(service: Service, dialect: Dialect) -> _Resource:
+@lru_cache(maxsize=_MAX_CACHED_RESOURCES)
+def _build_listener(spec: ServiceSpec) -> _Resource:
+    return _add_version(resources.build_listener(spec))
+
+
+def _build_cluster(service: XdsService, dialect: ClientDialect) -> _Resource:
     policy = choose_policy(service, dialect)
-    return _cluster_with(service.spec, policy, service.tls, needs_reports=service.needs_reports, dialect=dialect)
+    return _build_cached_cluster(
+        service.spec, policy, service.tls, needs_reports=service.needs_call_reports, dialect=dialect
+    )
 
 
-@lru_cache(maxsize=_KEPT_RESOURCES)
-def _cluster_with(
-    spec: ServiceSpec, policy: Policy, tls: ServiceTls | None, *, needs_reports: bool, dialect: Dialect
+@lru_cache(maxsize=_MAX_CACHED_RESOURCES)
+def _build_cached_cluster(
+    spec: ServiceSpec,
+    policy: XdsBalancingPolicy,
+    tls: ServiceTls | None,
+    *,
+    needs_reports: bool,
+    dialect: ClientDialect,
 ) -> _Resource:
-    return _versioned(resources.cluster(spec, policy, tls, needs_reports=needs_reports, is_envoy=dialect.is_envoy))
+    return _add_version(
+        resources.build_cluster(spec, policy, tls, needs_reports=needs_reports, is_envoy=dialect.is_envoy)
+    )
 
 
-def _endpoints(service: Service, dialect: Dialect, preferred_host: str | None) -> _Resource:
-    found = localities(service, dialect, preferred_host=preferred_host)
-    weighs_members = dialect.is_envoy and choose_policy(service, dialect) is not Policy.BY_LOCALITY
-    return _versioned(resources.endpoints(service.spec.name, found, weighs_members=weighs_members))
+def _build_endpoints(service: XdsService, dialect: ClientDialect, preferred_host: str | None) -> _Resource:
+    found = build_localities(service, dialect, preferred_host=preferred_host)
+    weighs_members = dialect.is_envoy and choose_policy(service, dialect) is not XdsBalancingPolicy.BY_LOCALITY
+    return _add_version(resources.build_endpoints(service.spec.name, found, weighs_members=weighs_members))
 
 
-@lru_cache(maxsize=_KEPT_RESOURCES)
-def _nowhere(name: str) -> _Resource:
+@lru_cache(maxsize=_MAX_CACHED_RESOURCES)
+def _build_empty_endpoints(name: str) -> _Resource:
     """Return the endpoints of a service without any."""
-    return _versioned(resources.endpoints(name, ()))
+    return _add_version(resources.build_endpoints(name, ()))
 
 
-def _versioned(content: any_pb2.Any) -> _Resource:
+def _add_version(content: any_pb2.Any) -> _Resource:
     return blake2b(content.value, digest_size=8).hexdigest(), content

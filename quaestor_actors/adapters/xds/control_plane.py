@@ -13,33 +13,39 @@ from dataclasses import replace
 import grpc
 from envoy.config.core.v3 import base_pb2
 
-from quaestor_actors.adapters.connections.addresses import RETRY_S, Addresses
+from quaestor_actors.adapters.connections.addresses import FAILED_LOOKUP_TTL_S, AddressResolver
 from quaestor_actors.adapters.connections.cookie_identity import list_own_addresses
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.listening import listen
-from quaestor_actors.adapters.connections.tls import server_certificate
-from quaestor_actors.adapters.xds.call_reports import CallReports, OnCalls
-from quaestor_actors.adapters.xds.catalog import Catalog, Services
-from quaestor_actors.adapters.xds.streams import Streams, version_of
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, reachable_alike, usable_entries
+from quaestor_actors.adapters.connections.tls import load_server_certificate
+from quaestor_actors.adapters.xds.call_reports import CallReportService, OnCalls
+from quaestor_actors.adapters.xds.catalog import ClientCatalog, ServiceResourceCache
+from quaestor_actors.adapters.xds.streams import XdsStreams, format_client_version
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, list_usable_entries, select_majority_transport
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.traffic import Traffic
-from quaestor_actors.core.balancing.weights import Weights
+from quaestor_actors.core.balancing.traffic import TrafficTracker
+from quaestor_actors.core.balancing.weights import MemberWeights
 from quaestor_actors.core.location import UNIX_SCHEME, Location, Registration
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
-from quaestor_actors.core.xds.localities import Member, Service, ServiceTls
-from quaestor_actors.core.xds.names import resource_name
-from quaestor_actors.core.xds.same_host import Spill, find_failing, find_preferring_hosts, host_of, update_spills
-from quaestor_actors.core.xds.user_agents import dialect_of
+from quaestor_actors.core.xds.localities import ServiceTls, XdsEndpoint, XdsService
+from quaestor_actors.core.xds.names import build_resource_name
+from quaestor_actors.core.xds.same_host import (
+    Spillover,
+    find_failing_members,
+    find_preferring_hosts,
+    identify_host,
+    update_spillovers,
+)
+from quaestor_actors.core.xds.user_agents import detect_dialect
 
-WEIGHING_INTERVAL_S = 2.0
-"""How often weights are adjusted while there are clients. The balancer takes clients for present for 3 s."""
+WEIGHT_UPDATE_INTERVAL_S = 2.0
+"""The seconds between weight updates while there are clients. The balancer remembers demand for 3 s."""
 
-SPILL_CHECK_S = 0.2
-"""How often the members of services with `same_host_first` are checked for room."""
+SPILL_CHECK_INTERVAL_S = 0.2
+"""The seconds between checks whether members of `same_host_first` services have spare capacity."""
 
-_OPTIONS = (
+_GRPC_SERVER_OPTIONS = (
     # Envoy and others ask every few seconds whether the connection is alive, and would be sent away.
     ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     # A client whose machine has vanished.
@@ -47,11 +53,11 @@ _OPTIONS = (
     ("grpc.keepalive_timeout_ms", 20_000),
 )
 
-_Service = tuple[str, str]
+_ServiceKey = tuple[str, str]
 
 
-class ControlPlane:
-    """Serves xDS. Call all methods on the loop, except `clients` and `weight_of`."""
+class XdsServer:
+    """Serves xDS. Call all methods on the loop, except `list_clients` and `get_weight`."""
 
     def __init__(
         self,
@@ -60,19 +66,19 @@ class ControlPlane:
         *,
         loop: LoopThread,
         view: Callable[[], LiveView],
-        note_demand: Callable[[], None],
+        record_demand: Callable[[], None],
         on_rejection: Callable[[XdsRejected], None],
-        traffic: Traffic,
+        traffic: TrafficTracker,
         on_calls: OnCalls,
     ) -> None:
-        """Take the settings; `start` listens.
+        """Store the settings; `start` then listens.
 
         Args:
             spec: Host name, certificate and number of processes that share the port.
             xds: The port.
             loop: Runs everything.
-            view: Returns the balancer's present view.
-            note_demand: Called again and again while there are clients, for which loads must be fresh.
+            view: Returns the balancer's current view.
+            record_demand: Called again and again while there are clients, for which loads must be fresh.
             on_rejection: Called with each resource that a client rejects.
             traffic: Knows which members fail, are full, or start slowly.
             on_calls: Called with the calls that a client reports for a service.
@@ -81,22 +87,26 @@ class ControlPlane:
         self._spec = spec
         self._port = xds.port
         self._loop = loop
-        self._view = view
-        self._note_demand = note_demand
-        self._services = Services(spec.find_service)
-        self._reports = CallReports(self._services.known, on_calls)
-        self._spills: dict[str, dict[str, Spill]] = {each.name: {} for each in spec.services if each.same_host_first}
-        """Of each service with `same_host_first`, by host."""
-        self._streams = Streams(self._catalog_for, on_rejection=on_rejection)
-        self._weights = Weights()
-        self._addresses = Addresses()
-        self._found: dict[Registration, str | None] = {}
-        """The IP addresses of usable members. None: the first look has not ended; empty: it has failed, and others
-        follow."""
-        self._changed: set[_Service] = set()
+        self._get_view = view
+        self._record_demand = record_demand
+        self._services = ServiceResourceCache(spec.find_service)
+        self._reports = CallReportService(self._services.services_by_name, on_calls)
+        self._spills_by_service: dict[str, dict[str, Spillover]] = {
+            each.name: {} for each in spec.services if each.same_host_first
+        }
+        """The spill state of each service with `same_host_first`, by service name and then by host."""
+        self._streams = XdsStreams(self._build_catalog, on_rejection=on_rejection)
+        self._weights = MemberWeights()
+        self._addresses = AddressResolver()
+        self._ip_by_registration: dict[Registration, str | None] = {}
+        """The IP address of each usable member.
+
+        None: the first lookup has not ended. Empty: it has failed, and is retried.
+        """
+        self._changed_services: set[_ServiceKey] = set()
         self._server: grpc.aio.Server | None = None
-        self._weighing: asyncio.TimerHandle | None = None
-        self._spill_check: asyncio.TimerHandle | None = None
+        self._weight_update_timer: asyncio.TimerHandle | None = None
+        self._spill_check_timer: asyncio.TimerHandle | None = None
 
     async def start(self) -> None:
         """Listen on the balancer's host name.
@@ -106,11 +116,11 @@ class ControlPlane:
             ConfigError: The certificate is unusable.
             OperationError: The host name or the port cannot be used.
         """
-        certificate = server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
+        certificate = load_server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
         is_shared = self._spec.frontends > 1
-        self._server = grpc.aio.server(options=(("grpc.so_reuseport", int(is_shared)), *_OPTIONS))
-        self._streams.add_to(self._server)
-        self._reports.add_to(self._server)
+        self._server = grpc.aio.server(options=(("grpc.so_reuseport", int(is_shared)), *_GRPC_SERVER_OPTIONS))
+        self._streams.add_to_server(self._server)
+        self._reports.add_to_server(self._server)
         listen(
             self._server,
             host_name=self._spec.host_name,
@@ -119,168 +129,178 @@ class ControlPlane:
             is_shared=is_shared,
         )
         await self._server.start()
-        self._weigh()
-        if self._spills:
+        self._update_weights()
+        if self._spills_by_service:
             self._check_spills()
 
     async def close(self) -> None:
-        """Stop listening. Clients go on with what they have, and connect again."""
-        for timer in (self._weighing, self._spill_check):
+        """Stop listening. Clients continue with what they have, and connect again."""
+        for timer in (self._weight_update_timer, self._spill_check_timer):
             if timer is not None:
                 timer.cancel()
         if self._server is not None:
             await self._server.stop(None)
 
-    def clients(self) -> tuple[XdsClient, ...]:
+    def list_clients(self) -> tuple[XdsClient, ...]:
         """Return the connected clients. Thread-safe."""
-        return self._streams.clients()
+        return self._streams.list_clients()
 
-    def weight_of(self, location: Location) -> float | None:
+    def get_weight(self, location: Location) -> float | None:
         """Return the weight that clients get for a member; None: it has never reported a load. Thread-safe."""
-        return self._weights.of(location)
+        return self._weights.get_weight(location)
 
     def is_published(self, registration: Registration) -> bool:
-        """Return whether clients get a member."""
+        """Return whether a member is among the endpoints that clients get."""
         location = registration.location
-        service = self._services.known.get(resource_name(location.scope, location.service_name))
-        if service is None or service.is_unfinished:
+        service = self._services.services_by_name.get(build_resource_name(location.scope, location.service_name))
+        if service is None or service.is_awaiting_addresses:
             return False
-        place = self._found.get(registration), location.port
+        place = self._ip_by_registration.get(registration), location.port
         return any((member.address, member.location.port) == place for member in service.members)
 
-    def complete(self) -> None:
+    def mark_services_complete(self) -> None:
         """Begin to tell clients where services are: now all of them are known.
 
         A balancer that has just started knows none, and clients would drop their members if it said so.
         """
         self._services.is_complete = True
-        self._changed.update(self._view().services)
-        # At once: in between, a client would hear that there are no members.
-        self._update()
+        self._changed_services.update(self._get_view().services)
+        # At once: in between, a client would be told that there are no members.
+        self._publish_changed_services()
         self._streams.push_all()
 
-    def refresh(self, services: Iterable[_Service]) -> None:
-        """Look at services that may have changed, when the present event has been handled."""
+    def refresh_services(self, services: Iterable[_ServiceKey]) -> None:
+        """Schedule an update of services that may have changed, for after the current event."""
         if self._services.is_complete:
-            if not self._changed:
-                asyncio.get_running_loop().call_soon(self._update)
-            self._changed.update(services)
+            if not self._changed_services:
+                asyncio.get_running_loop().call_soon(self._publish_changed_services)
+            self._changed_services.update(services)
 
-    def load_reported(self, location: Location, report: LoadReport) -> None:
-        """Take a load report."""
-        self._weights.reported(location, report, now=self._loop.time())
+    def on_load_report(self, location: Location, report: LoadReport) -> None:
+        """Record a member's load report for its weight."""
+        self._weights.record_load(location, report, now=self._loop.time())
 
-    def lost(self, registration: Registration) -> None:
+    def forget_member(self, registration: Registration) -> None:
         """Forget a member that was withheld: it may come back at another address, and with another speed."""
-        if self._found.pop(registration, None) is not None:
+        if self._ip_by_registration.pop(registration, None) is not None:
             self._addresses.forget(registration.location.host_name, registration.location.port)
         self._weights.forget(registration.location)
 
-    def _catalog_for(self, node: base_pb2.Node, address: str) -> Catalog:
-        host = host_of(address, list_own_addresses() if self._spills else ())
-        return Catalog(self._services, dialect_of(node.user_agent_name, version_of(node)), host)
+    def _build_catalog(self, node: base_pb2.Node, address: str) -> ClientCatalog:
+        host = identify_host(address, list_own_addresses() if self._spills_by_service else ())
+        return ClientCatalog(self._services, detect_dialect(node.user_agent_name, format_client_version(node)), host)
 
-    def _update(self) -> None:
+    def _publish_changed_services(self) -> None:
         """Publish the changed services."""
-        changed, self._changed = self._changed, set()
-        self._publish([self._describe(*key) for key in changed])
+        changed, self._changed_services = self._changed_services, set()
+        self._publish([self._build_service(*key) for key in changed])
 
-    def _publish(self, services: Iterable[Service]) -> None:
-        known = self._services.known
-        news = {service.spec.name: service for service in services if service != known.get(service.spec.name)}
-        if news:
-            known.update(news)
-            self._streams.push(news)
+    def _publish(self, services: Iterable[XdsService]) -> None:
+        known = self._services.services_by_name
+        updates = {service.spec.name: service for service in services if service != known.get(service.spec.name)}
+        if updates:
+            known.update(updates)
+            self._streams.push_services(updates)
 
-    def _describe(self, scope: str, service_name: str) -> Service:
+    def _build_service(self, scope: str, service_name: str) -> XdsService:
         """Return a service as it is now."""
-        name = resource_name(scope, service_name)
-        before = self._services.known.get(name) or Service(spec=self._spec.find_service(name), is_unfinished=True)
-        entries = reachable_alike(usable_entries(self._view(), scope=scope, service_name=service_name))
+        name = build_resource_name(scope, service_name)
+        before = self._services.services_by_name.get(name) or XdsService(
+            spec=self._spec.find_service(name), is_awaiting_addresses=True
+        )
+        entries = select_majority_transport(
+            list_usable_entries(self._get_view(), scope=scope, service_name=service_name)
+        )
         if not entries:
             # The rest stays, because Envoy would rebuild its cluster.
-            return replace(before, members=(), preferring_hosts=frozenset(), is_unfinished=False)
+            return replace(before, members=(), hosts_preferring_local=frozenset(), is_awaiting_addresses=False)
         shares = self._traffic.find_shares((scope, service_name))
-        own_addresses = list_own_addresses() if name in self._spills else ()
+        own_addresses = list_own_addresses() if name in self._spills_by_service else ()
         members = tuple(
-            Member(
+            XdsEndpoint(
                 location=(location := entry.registration.location),
                 address=address,
-                host=host_of(address, own_addresses),
-                weight=self._weights.of(location),
+                host=identify_host(address, own_addresses),
+                weight=self._weights.get_weight(location),
                 orca_weight=self._traffic.find_orca_weight(location),
                 share=shares.get(location, 1.0),
                 reports_orca=_reports_orca(entry),
                 counts_failures=self._traffic.counts_failures(location),
             )
             for entry in entries
-            if (address := self._address_of(entry.registration))
+            if (address := self._get_or_resolve_address(entry.registration))
         )
         counting = [entry for entry in entries if self._traffic.counts_failures(entry.registration.location)]
         # Else clients would send all calls to the first member that is found.
-        awaits_more = before.is_unfinished and None in (self._found.get(entry.registration) for entry in entries)
-        service = Service(
+        awaits_more = before.is_awaiting_addresses and None in (
+            self._ip_by_registration.get(entry.registration) for entry in entries
+        )
+        service = XdsService(
             spec=before.spec,
             members=members,
-            tls=_tls_of(entries, before.tls),
-            is_measured=any(map(_reports_orca, counting)),
-            needs_reports=len(counting) < len(entries),
-            is_unfinished=not members or awaits_more,
+            tls=_build_service_tls(entries, before.tls),
+            has_orca_members=any(map(_reports_orca, counting)),
+            needs_call_reports=len(counting) < len(entries),
+            is_awaiting_addresses=not members or awaits_more,
         )
-        return self._with_preferring_hosts(service) if name in self._spills else service
+        return self._with_preferring_hosts(service) if name in self._spills_by_service else service
 
-    def _with_preferring_hosts(self, service: Service) -> Service:
+    def _with_preferring_hosts(self, service: XdsService) -> XdsService:
         name, members, now = service.spec.name, service.members, self._loop.time()
-        calls = {member.location: self._traffic.describe(member.location).recent for member in members}
-        overloaded = find_failing(members, calls).union(filter(self._traffic.is_full, calls))
-        spills = self._spills[name] = update_spills(self._spills[name], members, overloaded, now=now)
-        return replace(service, preferring_hosts=find_preferring_hosts(spills, members, now=now))
+        calls = {member.location: self._traffic.describe_errors(member.location).recent_calls for member in members}
+        overloaded = find_failing_members(members, calls).union(filter(self._traffic.is_full, calls))
+        spills = self._spills_by_service[name] = update_spillovers(
+            self._spills_by_service[name], members, overloaded, now=now
+        )
+        return replace(service, hosts_preferring_local=find_preferring_hosts(spills, members, now=now))
 
     def _check_spills(self) -> None:
-        self._spill_check = self._loop.call_later(SPILL_CHECK_S, self._check_spills)
+        self._spill_check_timer = self._loop.call_later(SPILL_CHECK_INTERVAL_S, self._check_spills)
         if len(self._streams):
-            known = self._services.known
-            self._publish([self._with_preferring_hosts(known[name]) for name in self._spills if name in known])
+            known = self._services.services_by_name
+            self._publish(
+                [self._with_preferring_hosts(known[name]) for name in self._spills_by_service if name in known]
+            )
 
-    def _address_of(self, registration: Registration) -> str | None:
+    def _get_or_resolve_address(self, registration: Registration) -> str | None:
         """Return the IP address of a member; None or empty: it is not known yet."""
         if registration.location.host_name.startswith(UNIX_SCHEME):
             return None
-        if registration not in self._found:
-            self._found[registration] = None
-            self._loop.spawn(self._find(registration))
-        return self._found[registration]
+        if registration not in self._ip_by_registration:
+            self._ip_by_registration[registration] = None
+            self._loop.spawn(self._resolve_address(registration))
+        return self._ip_by_registration[registration]
 
-    async def _find(self, registration: Registration) -> None:
+    async def _resolve_address(self, registration: Registration) -> None:
         location = registration.location
-        while registration in self._found:
+        while registration in self._ip_by_registration:
             try:
                 address = await self._addresses.resolve(location.host_name, location.port)
             except OSError:
-                # `Addresses` logs the reason.
+                # `AddressResolver` logs the reason.
                 address = ""
-            if registration in self._found:
-                self._found[registration] = address
-                self.refresh([(location.scope, location.service_name)])
+            if registration in self._ip_by_registration:
+                self._ip_by_registration[registration] = address
+                self.refresh_services([(location.scope, location.service_name)])
             if address:
                 return
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(FAILED_LOOKUP_TTL_S)
 
-    def _weigh(self) -> None:
+    def _update_weights(self) -> None:
         """Adjust the weights while there are clients, and have the loads kept fresh."""
-        self._weighing = self._loop.call_later(WEIGHING_INTERVAL_S, self._weigh)
+        self._weight_update_timer = self._loop.call_later(WEIGHT_UPDATE_INTERVAL_S, self._update_weights)
         if not len(self._streams):
             return
-        self._note_demand()
+        self._record_demand()
         now = self._loop.time()
-        for locations in self._view().services.values():
-            self._weights.adjust(locations, now=now)
-        self.refresh(
+        for locations in self._get_view().services.values():
+            self._weights.adjust_to_speeds(locations, now=now)
+        self.refresh_services(
             {
                 (location.scope, location.service_name)
-                for service in self._services.known.values()
+                for service in self._services.services_by_name.values()
                 for member in service.members
-                if member.weight != self._weights.of(location := member.location)
+                if member.weight != self._weights.get_weight(location := member.location)
                 or member.orca_weight != self._traffic.find_orca_weight(location)
             }
         )
@@ -291,8 +311,8 @@ def _reports_orca(entry: LiveEntry) -> bool:
     return candidate is not None and candidate.report.reports_orca
 
 
-def _tls_of(entries: Sequence[LiveEntry], before: ServiceTls | None) -> ServiceTls | None:
-    """Return how the members are reached.
+def _build_service_tls(entries: Sequence[LiveEntry], before: ServiceTls | None) -> ServiceTls | None:
+    """Return the TLS settings with which clients reach the members; None if they use no TLS.
 
     With another `ServiceTls`, clients open all connections anew. So the names of earlier hosts stay.
     """

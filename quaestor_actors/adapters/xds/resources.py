@@ -26,62 +26,71 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf import any_pb2
 from google.protobuf.message import Message
 
-from quaestor_actors.adapters.connections.addresses import is_literal
+from quaestor_actors.adapters.connections.addresses import is_ip_literal
 from quaestor_actors.core.spec import ServiceSpec
-from quaestor_actors.core.xds.localities import Locality, Policy, ServiceTls
-from quaestor_actors.core.xds.names import AUTHORITIES, CERTIFICATES
+from quaestor_actors.core.xds.localities import Locality, ServiceTls, XdsBalancingPolicy
+from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER
 
-_TIMEOUT_S = 1
-"""The time for a new connection to a member. Then Envoy takes another one."""
+_CONNECT_TIMEOUT_S = 1
+"""The timeout of a new connection to a member. After it, Envoy tries another member."""
 
-FIRST_PAUSE_S = 0.05
-LONGEST_PAUSE_S = 1.0
-"""The pauses double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service with one member gets another one."""
+FIRST_RETRY_DELAY_S = 0.05
+MAX_RETRY_DELAY_S = 1.0
+"""The first and the longest delay before a client retries a call.
 
-_RETRIED = "unavailable,connect-failure,refused-stream,reset"
-"""gRPC knows the first one alone, and Envoy's `unavailable` does not cover failures of connections."""
+The delays double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service with one member gets another one.
+"""
+
+_RETRY_CONDITIONS = "unavailable,connect-failure,refused-stream,reset"
+"""The conditions on which clients retry a call.
+
+gRPC knows only the first one, and Envoy's `unavailable` does not cover failures of connections.
+"""
 
 _UNLIMITED = 2**31 - 1
-"""Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries. Java before
-2025 reads a larger number as a negative one, and drops all calls: https://github.com/grpc/grpc-java/issues/11695."""
+"""The value that lifts a circuit breaker's limit.
 
-_CHOICES = 10
-"""Least request compares so many members. Go and Java allow no more."""
+Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries. Java before 2025
+reads a larger number as a negative one, and drops all calls: https://github.com/grpc/grpc-java/issues/11695.
+"""
+
+_LEAST_REQUEST_CHOICES = 10
+"""The number of members that the least-request policy compares. Go and Java allow no more."""
 
 _RING_SIZE = 4_096
 """The points of all members on the ring; more points share the keys more evenly. gRPC allows no more."""
 
 _DNS = common_pb2.SubjectAltNameMatcher.DNS
 
-_BY_ADS = config_source_pb2.ConfigSource(
+_ADS_CONFIG_SOURCE = config_source_pb2.ConfigSource(
     ads=config_source_pb2.AggregatedConfigSource(), resource_api_version=config_source_pb2.V3
 )
 
 
-def listener(spec: ServiceSpec) -> any_pb2.Any:
-    """Return the way from a client's target to the cluster of the same name."""
+def build_listener(spec: ServiceSpec) -> any_pb2.Any:
+    """Return the Listener resource that routes a client's target to the cluster of the same name."""
     name = spec.name
-    route = route_components_pb2.RouteAction(cluster=name, hash_policy=_hash_policy(spec))
+    route = route_components_pb2.RouteAction(cluster=name, hash_policy=_build_hash_policy(spec))
     route.timeout.FromSeconds(0)  # The client's own deadline counts.
     if spec.xds_retries:
         retries = route.retry_policy
-        retries.retry_on = _RETRIED
+        retries.retry_on = _RETRY_CONDITIONS
         retries.num_retries.value = spec.xds_retries
-        retries.retry_back_off.base_interval.FromMilliseconds(round(FIRST_PAUSE_S * 1000))
-        retries.retry_back_off.max_interval.FromMilliseconds(round(LONGEST_PAUSE_S * 1000))
+        retries.retry_back_off.base_interval.FromMilliseconds(round(FIRST_RETRY_DELAY_S * 1000))
+        retries.retry_back_off.max_interval.FromMilliseconds(round(MAX_RETRY_DELAY_S * 1000))
     host = route_components_pb2.VirtualHost(name=name, domains=["*"])
     host.routes.add(match=route_components_pb2.RouteMatch(prefix=""), route=route)
     connections = http_connection_manager_pb2.HttpConnectionManager(
         stat_prefix=name, route_config=route_pb2.RouteConfiguration(name=name, virtual_hosts=[host])
     )
-    connections.http_filters.add(name="router", typed_config=_packed(router_pb2.Router()))
+    connections.http_filters.add(name="router", typed_config=_pack_any(router_pb2.Router()))
     found = listener_pb2.Listener(name=name)
-    found.api_listener.api_listener.CopyFrom(_packed(connections))
-    return _packed(found)
+    found.api_listener.api_listener.CopyFrom(_pack_any(connections))
+    return _pack_any(found)
 
 
-def _hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.HashPolicy]:
-    """Return what places a call on the ring. A call without the key gets a random place."""
+def _build_hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.HashPolicy]:
+    """Return the hash policy that places a call on the ring. A call without the key gets a random place."""
     if spec.affinity_key is None:
         return []
     policy = route_components_pb2.RouteAction.HashPolicy()
@@ -89,10 +98,10 @@ def _hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.Has
     return [policy]
 
 
-def cluster(
-    spec: ServiceSpec, policy: Policy, tls: ServiceTls | None, *, needs_reports: bool, is_envoy: bool
+def build_cluster(
+    spec: ServiceSpec, policy: XdsBalancingPolicy, tls: ServiceTls | None, *, needs_reports: bool, is_envoy: bool
 ) -> any_pb2.Any:
-    """Return how clients balance and reach a service.
+    """Return the Cluster resource, which says how clients balance and reach a service.
 
     Args:
         spec: The service.
@@ -102,19 +111,19 @@ def cluster(
         is_envoy: The client is Envoy.
     """
     found = cluster_pb2.Cluster(name=spec.name, type=cluster_pb2.Cluster.EDS)
-    found.eds_cluster_config.eds_config.CopyFrom(_BY_ADS)
-    found.connect_timeout.FromSeconds(_TIMEOUT_S)
-    _balance(found, policy)
+    found.eds_cluster_config.eds_config.CopyFrom(_ADS_CONFIG_SOURCE)
+    found.connect_timeout.FromSeconds(_CONNECT_TIMEOUT_S)
+    _set_balancing_policy(found, policy)
     if needs_reports and not is_envoy:
         found.lrs_server.self.SetInParent()
     # The rest is for Envoy. Its upstreams speak HTTP/1 unless they are said to speak HTTP/2, and its routes are the
     # user's.
     http2 = http_protocol_options_pb2.HttpProtocolOptions()
-    if is_envoy and policy is Policy.RING_HASH:
-        http2.hash_policy.extend(_hash_policy(spec))
+    if is_envoy and policy is XdsBalancingPolicy.RING_HASH:
+        http2.hash_policy.extend(_build_hash_policy(spec))
     http2.explicit_http_config.http2_protocol_options.CopyFrom(protocol_pb2.Http2ProtocolOptions())
     found.typed_extension_protocol_options["envoy.extensions.upstreams.http.v3.HttpProtocolOptions"].CopyFrom(
-        _packed(http2)
+        _pack_any(http2)
     )
     # Without these, Envoy uses members that are withheld: removed ones while its own checks find them healthy, and all
     # if half of them are not.
@@ -131,39 +140,41 @@ def cluster(
         limit.value = _UNLIMITED
     if tls is not None:
         found.transport_socket.name = "envoy.transport_sockets.tls"
-        found.transport_socket.typed_config.CopyFrom(_packed(_by_secrets(tls) if is_envoy else _by_providers(tls)))
-    return _packed(found)
+        found.transport_socket.typed_config.CopyFrom(
+            _pack_any(_build_envoy_tls_context(tls) if is_envoy else _build_grpc_tls_context(tls))
+        )
+    return _pack_any(found)
 
 
-def _by_providers(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
-    """Return the connection with files that gRPC clients name in their bootstrap."""
+def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
+    """Return the TLS context for gRPC clients, with the certificate providers of their bootstrap."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.validation_context
-    trusted.ca_certificate_provider_instance.instance_name = CERTIFICATES
+    trusted.ca_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
     # gRPC does not know the newer `match_typed_subject_alt_names`.
     for host_name in tls.host_names:
-        trusted.match_subject_alt_names.add(exact=host_name)
+        trusted.match_subject_alt_names.add(exact_text=host_name)
     if tls.asks_for_certificate:
-        context.common_tls_context.tls_certificate_provider_instance.instance_name = CERTIFICATES
+        context.common_tls_context.tls_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
     return context
 
 
-def _by_secrets(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
-    """Return the connection with files that Envoy names in its bootstrap."""
+def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
+    """Return the TLS context for Envoy, with the secrets of its bootstrap."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.combined_validation_context
-    trusted.validation_context_sds_secret_config.name = AUTHORITIES
+    trusted.validation_context_sds_secret_config.name = CA_SECRET_NAME
     for host_name in tls.host_names:
-        kind = common_pb2.SubjectAltNameMatcher.IP_ADDRESS if is_literal(host_name) else _DNS
+        kind = common_pb2.SubjectAltNameMatcher.IP_ADDRESS if is_ip_literal(host_name) else _DNS
         matcher = trusted.default_validation_context.match_typed_subject_alt_names.add(san_type=kind)
-        matcher.matcher.exact = host_name
+        matcher.matcher.exact_text = host_name
     if tls.asks_for_certificate:
-        context.common_tls_context.tls_certificate_sds_secret_configs.add(name=CERTIFICATES)
+        context.common_tls_context.tls_certificate_sds_secret_configs.add(name=CERTIFICATE_PROVIDER)
     return context
 
 
-def endpoints(name: str, localities: Iterable[Locality], *, weighs_members: bool = False) -> any_pb2.Any:
-    """Return the members of a service, all of which are healthy.
+def build_endpoints(name: str, localities: Iterable[Locality], *, weighs_members: bool = False) -> any_pb2.Any:
+    """Return the endpoints resource with the members of a service, all of which are healthy.
 
     Args:
         name: The service.
@@ -182,26 +193,26 @@ def endpoints(name: str, localities: Iterable[Locality], *, weighs_members: bool
             member.endpoint.address.socket_address.port_value = port
             if weighs_members:
                 member.load_balancing_weight.value = locality.weight // len(locality.members)
-    return _packed(found)
+    return _pack_any(found)
 
 
-def _balance(found: cluster_pb2.Cluster, policy: Policy) -> None:
-    """Set the policy. Of a list, clients take the first entry that they know; old ones choose by locality."""
-    in_turns = round_robin_pb2.RoundRobin()
+def _set_balancing_policy(found: cluster_pb2.Cluster, policy: XdsBalancingPolicy) -> None:
+    """Set a cluster's policy. Clients take the first listed one that they know; old ones use localities."""
+    round_robin = round_robin_pb2.RoundRobin()
     match policy:
-        case Policy.LEAST_REQUEST:
+        case XdsBalancingPolicy.LEAST_REQUEST:
             least = least_request_pb2.LeastRequest(selection_method=least_request_pb2.LeastRequest.FULL_SCAN)
-            least.choice_count.value = _CHOICES
-            _add_policies(found.load_balancing_policy, least, in_turns)
-        case Policy.BY_LOCALITY:
+            least.choice_count.value = _LEAST_REQUEST_CHOICES
+            _add_policies(found.load_balancing_policy, least, round_robin)
+        case XdsBalancingPolicy.BY_LOCALITY:
             by_load = client_side_weighted_round_robin_pb2.ClientSideWeightedRoundRobin()
             by_load.blackout_period.FromSeconds(1)
             by_load.weight_update_period.FromSeconds(1)
             by_load.error_utilization_penalty.value = 1.0
             by_weight = wrr_locality_pb2.WrrLocality()
-            _add_policies(by_weight.endpoint_picking_policy, by_load, in_turns)
+            _add_policies(by_weight.endpoint_picking_policy, by_load, round_robin)
             _add_policies(found.load_balancing_policy, by_weight)
-        case Policy.RING_HASH:
+        case XdsBalancingPolicy.RING_HASH:
             found.lb_policy = cluster_pb2.Cluster.RING_HASH
             found.ring_hash_lb_config.minimum_ring_size.value = _RING_SIZE
 
@@ -210,10 +221,10 @@ def _add_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) ->
     for policy in added:
         config = policies.policies.add().typed_extension_config
         config.name = policy.DESCRIPTOR.name
-        config.typed_config.CopyFrom(_packed(policy))
+        config.typed_config.CopyFrom(_pack_any(policy))
 
 
-def _packed(message: Message) -> any_pb2.Any:
+def _pack_any(message: Message) -> any_pb2.Any:
     packed = any_pb2.Any()
     packed.Pack(message, deterministic=True)
     return packed

@@ -1,1 +1,1 @@
-"""One module for each verb of `quaestor`; verbs that do the same in several ways share one."""
+"""One module for each subcommand of `quaestor`; commands that do the same in several ways share one."""

@@ -8,10 +8,10 @@ import socket
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.core.access.api_access import own_token
+from quaestor_actors.core.access.api_access import derive_cookie_token
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import fetch_here_in, running_cluster
-from quaestor_actors.transport.running_clusters import cookie_of, record_of
+from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
+from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
 
 
 @click.command()
@@ -28,18 +28,18 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
     """
     if is_token and is_page:
         raise click.UsageError("the link from --page contains the token: use either --page or --token")
-    directory = running_cluster(name)
-    url = fetch_here_in(directory).tree.api_url
+    directory = find_running_cluster(name)
+    url = fetch_local_status(directory).tree.api_url
     if url is None:
         raise ConflictError(f"the cluster {directory.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
     if is_token or is_page:
-        token = own_token(cookie_of(directory, record_of(directory)))
-        click.echo(page_link(url, token) if is_page else token)
+        token = derive_cookie_token(load_cluster_cookie(directory, require_system_record(directory)))
+        click.echo(build_page_link(url, token) if is_page else token)
     else:
         click.echo(url)
 
 
-def page_link(url: str, token: str) -> str:
+def build_page_link(url: str, token: str) -> str:
     """Return the link to the page of the API at this address. A browser sends no server the part after the `#`."""
     # Browsers refuse the addresses that stand for all of a machine's.
     reachable = re.sub(r"//(0\.0\.0\.0|\[::\]):", f"//{socket.gethostname()}:", url)

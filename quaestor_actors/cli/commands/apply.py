@@ -9,38 +9,38 @@ from pathlib import Path
 import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.adapters.machine.user_name import user_name
+from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets, runtime_directory
-from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
-from quaestor_actors.cli.commands.control import wait_options
-from quaestor_actors.cli.commands.host_by_host import Options, carry_out
+from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_NAME
+from quaestor_actors.cli.commands.control import add_wait_options
+from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import carry_option, cluster_option, hosts_option
-from quaestor_actors.core.changes.verdict import Canary, typed_canary
+from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.actions.rounds import RefusedError, Round, begin
+from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, begin_host_rollout
 from quaestor_actors.operations.queries.configuration import (
-    Reader,
-    Reading,
-    as_launched,
+    ConfigurationReader,
+    ConfigurationReading,
     read_cluster,
+    read_like_launcher,
     read_load_balancer,
 )
-from quaestor_actors.operations.queries.hosts import fetch_here_in, running_cluster
-from quaestor_actors.transport.running_clusters import launch_command
+from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
+from quaestor_actors.transport.running_clusters import format_launch_command
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 
 
-def _canary(_context: click.Context, _parameter: click.Parameter, value: str | None) -> Canary | None:
+def _parse_canary_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> Canary | None:
     """Return the canary that the option names."""
     try:
-        return None if value is None else typed_canary(value)
+        return None if value is None else parse_canary(value)
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 
 
-def _digest(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
+def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
     """Return the digest that the option names. An empty variable in a script must not confirm every plan."""
     if value == "":
         raise click.BadParameter("it is empty; `quaestor plan -o json` has the digest of a plan")
@@ -52,18 +52,18 @@ def _digest(_context: click.Context, _parameter: click.Parameter, value: str | N
 @click.option(
     "--digest",
     metavar="D",
-    callback=_digest,
+    callback=_parse_digest_option,
     help="Confirm the plan with this digest, from `quaestor plan`. Exit with 5 if the plan has changed since.",
 )
 @click.option(
     "--canary",
     metavar="N|N%",
-    callback=_canary,
+    callback=_parse_canary_option,
     help="Change only this many members of each agent, until `quaestor promote` or `quaestor abort`.",
 )
 @hosts_option
 @carry_option
-@wait_options
+@add_wait_options
 @cluster_option
 def apply(
     name: str | None,
@@ -89,18 +89,22 @@ def apply(
 
     Example: quaestor apply --yes
     """
-    directory = running_cluster(name)
-    options = Options(verb="apply", yes=yes, no_wait=no_wait, timeout_s=timeout_s, digest=digest)
+    directory = find_running_cluster(name)
+    options = ChangeOptions(
+        command_name="apply", skips_confirmation=yes, no_wait=no_wait, timeout_s=timeout_s, digest=digest
+    )
     if hosts is not None or carry:
         if canary is not None or no_wait:
             raise click.UsageError("--hosts waits for each host before the next one: leave out --canary and --no-wait")
-        carry_out(round_of(directory, hosts, carry=carry), options)
+        run_rollout(build_rollout(directory, hosts, carry=carry), options)
         return
-    change_here(directory, ConfigurationRequest(request_id="", by=user_name(), canary=str(canary or "")), options)
+    change_local_configuration(
+        directory, ConfigurationRequest(request_id="", by=find_user_name(), canary=str(canary or "")), options
+    )
 
 
-def change_here(
-    directory: Path, request: ConfigurationRequest, options: Options, *, former: Configuration | None = None
+def change_local_configuration(
+    directory: Path, request: ConfigurationRequest, options: ChangeOptions, *, previous: Configuration | None = None
 ) -> None:
     """Change the configuration of this host alone.
 
@@ -108,29 +112,29 @@ def change_here(
     for errors with their own exit code.
 
     Args:
-        directory: the cluster's runtime folder.
-        request: to the launcher.
-        options: of the command.
-        former: the configuration of the history that the request names; None: it is about the files.
+        directory: the cluster's runtime directory.
+        request: the request for the launcher.
+        options: the command's options.
+        previous: the configuration of the history that the request names; None: it is about the files.
     """
-    read = partial(read_for, directory, former=former)
+    read = partial(read_running_configuration, directory, previous=previous)
     reading = read()
     for remark in reading.remarks:
         click.echo(remark, err=True)
-    has_history = fetch_here_in(directory).tree.change is not None
-    this = Round(directory=directory, request=request, read=None if has_history else lambda: read().spec)
+    has_history = fetch_local_status(directory).tree.change is not None
+    rollout = HostRollout(directory=directory, request=request, read_spec=None if has_history else lambda: read().spec)
     try:
-        carry_out(this, options, file=str(reading.files[0]))
-    except RefusedError as error:
-        raise read().lacking or error from None
+        run_rollout(rollout, options, file=str(reading.watched_files[0]))
+    except ConfigurationRefusedError as error:
+        raise read().prerequisite_error or error from None
 
 
-def read_for(directory: Path, *, former: Configuration | None = None) -> Reading:
+def read_running_configuration(directory: Path, *, previous: Configuration | None = None) -> ConfigurationReading:
     """Read the configuration of a running cluster as its launcher does.
 
     Args:
-        directory: the cluster's runtime folder.
-        former: read this one; None: the files as they are.
+        directory: the cluster's runtime directory.
+        previous: read this one; None: the files as they are.
 
     Raises:
         ConfigError: the configuration cannot be used.
@@ -140,32 +144,32 @@ def read_for(directory: Path, *, former: Configuration | None = None) -> Reading
     record = runtime_directory.read_system_record(directory)
     if record is None:
         raise NotRunningError(f"the cluster {directory.name!r} has just stopped")
-    if runtime_directory.launcher_of(directory) is None:
+    if runtime_directory.find_launcher_pid(directory) is None:
         raise OperationError(
             f"the launcher of {directory.name!r} was killed, and reads nothing; start it again with: "
-            f"{launch_command(directory)}"
+            f"{format_launch_command(directory)}"
         )
     if record.configuration is None:
         raise ConflictError(f"the cluster {directory.name!r} was started from Python, and has no files to read again")
     file = Path(record.configuration)
-    former = None if former is None else kept_secrets.restored(former, directory)
+    previous = None if previous is None else kept_secrets.restore_secrets(previous, directory)
     # Both programs may run from a `quaestor.config.yml`.
-    if BALANCER_ALONE.fullmatch(directory.name) and not file.name.lower().startswith("quaestor.cluster."):
-        read: Callable[[Path | None], Reading] = partial(read_load_balancer, former=former)
+    if STANDALONE_BALANCER_NAME.fullmatch(directory.name) and not file.name.lower().startswith("quaestor.cluster."):
+        read: Callable[[Path | None], ConfigurationReading] = partial(read_load_balancer, previous=previous)
     else:
-        read = partial(read_cluster, host=record.configured_as or None, former=former)
-    return Reader(partial(as_launched, read), file.parent).result(may_lack=True)
+        read = partial(read_cluster, host=record.configured_as or None, previous=previous)
+    return ConfigurationReader(partial(read_like_launcher, read), file.parent).wait_for_result(allow_missing=True)
 
 
-def round_of(directory: Path, hosts: str | None, *, carry: bool) -> Round:
-    """Return a round of the hosts that an operator has named; with `carry` the files of this host go along."""
+def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRollout:
+    """Return a rollout to the hosts that an operator has named; with `carry` they get the files of this host."""
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
-    files = _carried(read_for(directory).configuration) if carry else ()
-    return begin(directory, hosts, ConfigurationRequest(request_id="", by=user_name(), files=files))
+    files = _list_carried_files(read_running_configuration(directory).configuration) if carry else ()
+    return begin_host_rollout(directory, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files))
 
 
-def _carried(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
-    """Return the files within the folder of a configuration, by their paths there. Its `envFile`s stay on this host."""
-    within = ((name, path) for name, path in configuration.by_name.items() if name != path)
+def _list_carried_files(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
+    """Return the files in a configuration's directory, by their paths there. Its `envFile`s stay on this host."""
+    within = ((name, path) for name, path in configuration.paths_by_name.items() if name != path)
     return tuple((name, configuration.files[path]) for name, path in within)

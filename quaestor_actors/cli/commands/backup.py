@@ -1,4 +1,4 @@
-"""`quaestor backup` and `quaestor restore`: shared states, the records of jobs, and the height of fencing tokens."""
+"""`quaestor backup` and `quaestor restore`: shared states, the records of jobs, and the highest fencing token."""
 
 from __future__ import annotations
 
@@ -11,28 +11,34 @@ import click
 from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
 from quaestor_actors.cli.commands.apply import yes_option
-from quaestor_actors.cli.commands.host_by_host import confirm
+from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.shell_completion import group_names
-from quaestor_actors.cli.terminal.following import TIMEOUT_S
+from quaestor_actors.cli.shell_completion import complete_group_names
+from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S
 from quaestor_actors.core.backup.contents import Backup, select_group
 from quaestor_actors.core.backup.file_format import UnusableBackupError
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.actions.restoring import INCOMPLETE, await_cluster, carry_out, open_target, plan_restore
+from quaestor_actors.operations.actions.backup_restore import (
+    INCOMPLETE_MESSAGE,
+    open_restore_target,
+    plan_restore,
+    restore_backup,
+    wait_for_restored_cluster,
+)
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.backup import collect_backup
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, list_changes
 
-CLOCK_ERROR_S = 60.0
-"""The clocks of two machines may differ so much without a warning."""
+CLOCK_TOLERANCE_S = 60.0
+"""The seconds by which the clocks of two machines may differ without a warning."""
 
 
 def _parse_file(_context: click.Context, _parameter: click.Parameter, text: str) -> Path:
     if text == "-":
         raise click.BadParameter("a backup does not go through standard input or output: name a file")
-    # `Path` would drop this end.
+    # `Path` would drop this last component.
     if os.path.basename(text) in {"", ".", ".."}:  # noqa: PTH119
         raise click.BadParameter(f"{text!r} names a directory: name a file, such as shop.backup")
     return Path(text)
@@ -40,7 +46,10 @@ def _parse_file(_context: click.Context, _parameter: click.Parameter, text: str)
 
 file_argument = click.argument("file", type=click.Path(readable=False), callback=_parse_file)
 group_option = click.option(
-    "--group", metavar="NAME", shell_complete=group_names, help="Only this group, in the etcd that it uses here."
+    "--group",
+    metavar="NAME",
+    shell_complete=complete_group_names,
+    help="Only this group, in the etcd that it uses here.",
 )
 
 
@@ -57,7 +66,7 @@ def backup(file: Path, name: str | None, group: str | None, *, force: bool) -> N
 
     Example: quaestor backup /var/backups/shop.backup
     """
-    _check_choice(name, group)
+    _reject_cluster_with_group(name, group)
     found = collect_backup(name, group)
     write_backup(file, found, is_forced=force)
     click.echo(f"{file}: {describe_backup(found)}")
@@ -79,21 +88,21 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
 
     Example: quaestor restore /var/backups/shop.backup
     """
-    _check_choice(name, group)
-    found = _read(file, group)
+    _reject_cluster_with_group(name, group)
+    found = _read_backup_file(file, group)
     directory = _find_cluster(found, name)
-    with treat_sigterm_as_ctrl_c(), open_target(found, directory) as target:
+    with treat_sigterm_as_ctrl_c(), open_restore_target(found, directory) as target:
         plan = plan_restore(found, target)
-        _show(file, found, plan)
+        _print_restore_plan(file, found, plan)
         if not yes:
-            confirm()
+            ask_for_confirmation()
         try:
-            carry_out(found, target, plan)
+            restore_backup(found, target, plan)
         except KeyboardInterrupt:
-            remark(INCOMPLETE)
+            emit_remark(INCOMPLETE_MESSAGE)
             raise
-    if directory is not None and (late := await_cluster(directory, plan, TIMEOUT_S)):
-        remark(f"the backup is written, but {', '.join(late)} has not followed within {TIMEOUT_S:g} s")
+    if directory is not None and (late := wait_for_restored_cluster(directory, plan, DEFAULT_TIMEOUT_S)):
+        emit_remark(f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_TIMEOUT_S:g} s")
         raise click.exceptions.Exit(ExitCode.TIMED_OUT)
     if plan.silent_hosts and any(job.host for job in found.jobs):
         raise OperationError(
@@ -104,16 +113,16 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
     click.echo(f"restored {describe_backup(found)}")
 
 
-def _check_choice(cluster: str | None, group: str | None) -> None:
+def _reject_cluster_with_group(cluster: str | None, group: str | None) -> None:
     if cluster is not None and group is not None:
         raise click.UsageError("--cluster includes the groups in its etcd: give only one of --cluster and --group")
 
 
-def _read(file: Path, group: str | None) -> Backup:
+def _read_backup_file(file: Path, group: str | None) -> Backup:
     try:
         found = read_backup(file)
     except UnusableBackupError as error:
-        remark(f"{file} {error}; nothing was restored")
+        emit_remark(f"{file} {error}; nothing was restored")
         raise click.exceptions.Exit(ExitCode.USAGE) from error
     if group is not None and group not in found.groups:
         raise ConflictError(f"{file} has no group {group!r}; it has: {', '.join(sorted(found.groups)) or 'none'}")
@@ -122,21 +131,21 @@ def _read(file: Path, group: str | None) -> Backup:
 
 def _find_cluster(found: Backup, name: str | None) -> Path | None:
     if name is not None:
-        return running_cluster(name)
+        return find_running_cluster(name)
     try:
-        return running_cluster(found.cluster) if found.cluster else None
+        return find_running_cluster(found.cluster) if found.cluster else None
     except NotRunningError as error:
         choices = "--cluster restores it into another one, and --group restores one group"
         raise NotRunningError(f"this is a backup of the cluster {found.cluster}; {choices}: {error}") from error
 
 
-def _show(file: Path, found: Backup, plan: RestorePlan) -> None:
+def _print_restore_plan(file: Path, found: Backup, plan: RestorePlan) -> None:
     click.echo(f"{file}: {describe_backup(found)}", err=True)
     for line in list_changes(plan):
         click.echo(line)
     for agent in plan.unknown_jobs:
-        remark(f"left out: the cluster has no job {agent}")
+        emit_remark(f"left out: the cluster has no job {agent}")
     for reason in plan.silent_hosts:
-        remark(f"left out: {reason}")
-    if plan.etcd and found.taken_at > time.time() + CLOCK_ERROR_S:
-        remark("this machine's clock is behind the backup's time: set it first, or tokens may fall")
+        emit_remark(f"left out: {reason}")
+    if plan.etcd_name and found.taken_at > time.time() + CLOCK_TOLERANCE_S:
+        emit_remark("this machine's clock is behind the backup's time: set it first, or tokens may fall")

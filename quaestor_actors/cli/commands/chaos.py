@@ -13,7 +13,7 @@ import click
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.chaos.plan import ALL_FAULTS, Fault, steps
+from quaestor_actors.chaos.plan import ALL_FAULTS, Fault, generate_steps
 from quaestor_actors.chaos.report import RunVerdict
 from quaestor_actors.cli.options import config_option
 from quaestor_actors.errors import OperationError
@@ -21,10 +21,10 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.operations.views.text import SECONDS_PER_MINUTE
 
-LARGEST_SEED = 2**31
+MAX_SEED = 2**31
 
 
-def _faults(_context: click.Context, _parameter: click.Parameter, text: str | None) -> tuple[Fault, ...]:
+def _parse_fault_option(_context: click.Context, _parameter: click.Parameter, text: str | None) -> tuple[Fault, ...]:
     if text is None:
         return ALL_FAULTS
     names = [name.strip() for name in text.split(",")]
@@ -41,7 +41,10 @@ def _faults(_context: click.Context, _parameter: click.Parameter, text: str | No
 )
 @click.option("--seed", type=click.IntRange(min=0), help="The same seed gives the same plan. Default: random.")
 @click.option(
-    "--faults", callback=_faults, metavar="A,B,...", help=f"Kinds of faults: {', '.join(Fault)}. Default: all."
+    "--faults",
+    callback=_parse_fault_option,
+    metavar="A,B,...",
+    help=f"Kinds of faults: {', '.join(Fault)}. Default: all.",
 )
 @click.option(
     "--from", "first", type=click.IntRange(min=1), default=1, metavar="STEP", help="First step of the plan to run."
@@ -72,38 +75,41 @@ def chaos(
     """
     # These import gRPC and the actors' messages, which help does not need.
     from quaestor_actors.chaos.cluster import ChaosCluster
-    from quaestor_actors.chaos.run import run
+    from quaestor_actors.chaos.run import run_chaos_plan
 
-    seed = random.randrange(LARGEST_SEED) if seed is None else seed  # noqa: S311 - no secret
-    command = _command(config_directory, minutes, seed, faults, first, count)
-    _say(f"seed {seed}; repeat it with: {command}")
+    seed = random.randrange(MAX_SEED) if seed is None else seed  # noqa: S311 - no secret
+    command = _format_repeat_command(config_directory, minutes, seed, faults, first, count)
+    _print_progress(f"seed {seed}; repeat it with: {command}")
     _check_writable(report)
     environ = dict(os.environ)
-    with ChaosCluster(config_directory, environ=environ, ask=tree_of) as cluster:
-        _say(f"a copy of {cluster.copy.original} runs in {cluster.folder}")
-        outcome = run(
-            cluster, islice(steps(seed, faults, first=first), count), seconds=minutes * SECONDS_PER_MINUTE, say=_say
+    with ChaosCluster(config_directory, environ=environ, fetch_tree=fetch_tree) as cluster:
+        _print_progress(f"a copy of {cluster.config_copy.original_directory} runs in {cluster.directory}")
+        outcome = run_chaos_plan(
+            cluster,
+            islice(generate_steps(seed, faults, first=first), count),
+            seconds=minutes * SECONDS_PER_MINUTE,
+            print_line=_print_progress,
         )
-        evidence = str(cluster.keep_evidence()) if outcome.broken else None
+        evidence = str(cluster.keep_evidence()) if outcome.failed_checks else None
     verdict = RunVerdict(
         seed=seed,
         command=command,
         seconds=outcome.seconds,
         steps=outcome.steps,
-        broken=outcome.broken,
+        broken=outcome.failed_checks,
         trends=outcome.trends,
-        asked=outcome.asked,
-        answered=outcome.answered,
-        interrupted=outcome.interrupted,
+        asked=outcome.request_count,
+        answered=outcome.answer_count,
+        interrupted=outcome.was_interrupted,
         evidence=evidence,
     )
-    click.echo(verdict.text())
+    click.echo(verdict.to_text())
     if report is not None:
-        report.write_text(verdict.json() + "\n", encoding="utf-8")
-    return ExitCode.OK if verdict.held else ExitCode.FAILED
+        report.write_text(verdict.to_json() + "\n", encoding="utf-8")
+    return ExitCode.OK if verdict.has_passed else ExitCode.FAILED
 
 
-def tree_of(directory: Path) -> TreeView:
+def fetch_tree(directory: Path) -> TreeView:
     """Return the tree of a running cluster.
 
     Raises:
@@ -112,7 +118,7 @@ def tree_of(directory: Path) -> TreeView:
     return ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree
 
 
-def _say(text: str) -> None:
+def _print_progress(text: str) -> None:
     click.echo(text, err=True)
 
 
@@ -126,7 +132,7 @@ def _check_writable(report: Path | None) -> None:
         raise OperationError(f"cannot write the report to {report}: {error.strerror}") from error
 
 
-def _command(
+def _format_repeat_command(
     directory: Path | None, minutes: float, seed: int, faults: Sequence[Fault], first: int, count: int | None
 ) -> str:
     words = ["quaestor", "chaos", "--minutes", f"{minutes:g}", "--seed", str(seed)]

@@ -1,4 +1,4 @@
-"""`quaestor check`: report all faults of the configuration, and start nothing."""
+"""`quaestor check`: report all errors of the configuration, and start nothing."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ import click
 
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cli.options import config_option, host_option
-from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_leading
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    read_cluster_or_balancer,
+    read_like_launcher,
+)
 
 
 @click.command
@@ -24,8 +28,10 @@ def check(config_directory: Path | None, host: str | None) -> None:
     Example: quaestor check -c conf
     """
     require_system_calls()
-    reading = Reader(partial(as_launched, partial(read_leading, host=host)), config_directory).result()
+    reading = ConfigurationReader(
+        partial(read_like_launcher, partial(read_cluster_or_balancer, host=host)), config_directory
+    ).wait_for_result()
     for line in reading.remarks:
         click.echo(line)
-    for file in reading.loaded:
+    for file in reading.loaded_files:
         click.echo(f"{file}: ok")

@@ -1,4 +1,4 @@
-"""`quaestor completion`: the script with which a shell completes verbs, options, members and services."""
+"""`quaestor completion`: the script with which a shell completes commands, options, members and services."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from click.shell_completion import get_completion_class
 from quaestor_actors.errors import OperationError
 
 SHELLS = ("bash", "zsh", "fish")
-VARIABLE = "_QUAESTOR_COMPLETE"
+COMPLETION_VARIABLE = "_QUAESTOR_COMPLETE"
 """The environment variable by which click recognizes a shell that asks for completions."""
 
 
@@ -28,6 +28,6 @@ def completion(context: click.Context, shell: str) -> None:
     kind = get_completion_class(shell)
     if kind is None:
         raise OperationError(f"this version of click cannot complete in {shell}")
-    script = kind(context.find_root().command, {}, "quaestor", VARIABLE)
+    script = kind(context.find_root().command, {}, "quaestor", COMPLETION_VARIABLE)
     # Not `source()`: for bash that would start a bash to check its version.
     click.echo(script.source_template % script.source_vars())

@@ -1,4 +1,4 @@
-"""`quaestor start`, `stop`, `restart`, `drain` and `run-now`: command members of a running cluster."""
+"""`quaestor start`, `stop`, `restart`, `drain` and `run-now`: control the members of a running cluster."""
 
 from __future__ import annotations
 
@@ -8,65 +8,70 @@ from typing import Any
 
 import click
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.cli.options import Seconds, cluster_option
-from quaestor_actors.cli.shell_completion import selector_names
-from quaestor_actors.cli.terminal.following import TIMEOUT_S, follow
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.shell_completion import complete_selectors
+from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, wait_for_change
 from quaestor_actors.errors import ConflictError, NotRunningError
-from quaestor_actors.operations.actions.members import command_members
+from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.views.text import printable, words
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.operations.waiting.goals import GoalState
-from quaestor_actors.operations.waiting.outcome import Change
+from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 selectors_argument = click.argument(
-    "selectors", nargs=-1, required=True, metavar="SELECTOR...", shell_complete=selector_names
+    "selectors", nargs=-1, required=True, metavar="SELECTOR...", shell_complete=complete_selectors
 )
 
 
-def wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a verb the options for waiting until its members have reached their goals."""
+def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Give a command the options for waiting until its members have reached their goals."""
     no_wait = click.option("--no-wait", is_flag=True, help="Exit as soon as the cluster has received the command.")
     timeout = click.option(
         "--timeout",
         "timeout_s",
-        type=Seconds(min=0, max=86400),
+        type=SecondsParamType(min=0, max=86400),
         metavar="S",
         help="Exit with 124 after this many seconds. The cluster continues the change.",
     )
     return no_wait(timeout(command))
 
 
-def _command(
-    command: Command, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
+def _run_and_wait(
+    command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
-    """Command members on their hosts. Unless every selector names a member, nothing is done."""
-    directory = running_cluster(name)
-    is_run = command is Command.RUN_NOW
-    verb = "run-now" if is_run else command.value.partition("_")[0]
-    commanded = command_members(directory, command, selectors)
+    """Send a command to members, and wait for it. Unless every selector names a member, nothing is done."""
+    directory = find_running_cluster(name)
+    is_run = command is MemberCommand.RUN_NOW
+    command_name = "run-now" if is_run else command.value.partition("_")[0]
+    outcome = run_member_command(directory, command, selectors)
 
-    def reached(state: GoalState) -> None:
-        click.echo(f"{verb} {state.goal.name}: {printable(state.reason) if is_run else words(state.state)}")
+    def print_reached_goal(state: GoalState) -> None:
+        click.echo(
+            f"{command_name} {state.goal.name}: "
+            f"{escape_unprintable(state.reason) if is_run else format_state(state.state)}"
+        )
 
     if no_wait:
-        for goal in commanded.goals:
-            click.echo(f"{verb} {goal.name}: requested")
-    elif commanded.goals:
-        title = f"{verb} {' '.join(selectors)}"
-        follow(Change(title=title, goals=commanded.goals), directory.name, timeout_s, reached)
-    if commanded.has_failed:
+        for goal in outcome.goals:
+            click.echo(f"{command_name} {goal.name}: requested")
+    elif outcome.goals:
+        title = f"{command_name} {' '.join(selectors)}"
+        wait_for_change(
+            RequestedChange(title=title, goals=outcome.goals), directory.name, timeout_s, print_reached_goal
+        )
+    if outcome.has_failed:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
-def _or_default(timeout_s: float | None) -> float:
-    return TIMEOUT_S if timeout_s is None else timeout_s
+def _resolve_timeout(timeout_s: float | None) -> float:
+    return DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s
 
 
 @click.command()
 @selectors_argument
-@wait_options
+@add_wait_options
 @cluster_option
 def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Start members that were stopped or given up, and put drained members back into discovery.
@@ -79,17 +84,17 @@ def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
     Example: quaestor start Worker/2
     """
     try:
-        _command(Command.START, selectors, name, no_wait=no_wait, timeout_s=_or_default(timeout_s))
+        _run_and_wait(MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s))
     except (ConflictError, NotRunningError) as error:
         if not all(map(os.path.isfile, selectors)):
             raise
-        # pm2 starts a program so.
+        # This is how pm2 starts a program.
         raise type(error)(f"{error}; `quaestor init -- COMMAND` has a cluster run a program") from error
 
 
 @click.command()
 @selectors_argument
-@wait_options
+@add_wait_options
 @cluster_option
 def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Deregister members, let them finish their requests, and stop them.
@@ -101,7 +106,7 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
 
     Example: quaestor stop Worker/2
     """
-    _command(Command.STOP, selectors, name, no_wait=no_wait, timeout_s=_or_default(timeout_s))
+    _run_and_wait(MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s))
 
 
 @click.command()
@@ -109,7 +114,7 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
 @click.option(
     "--rolling", is_flag=True, help="Restart at most maxUnavailable members of an agent at a time on each host."
 )
-@wait_options
+@add_wait_options
 @cluster_option
 def restart(
     selectors: tuple[str, ...], name: str | None, *, rolling: bool, no_wait: bool, timeout_s: float | None
@@ -127,14 +132,14 @@ def restart(
 
     Example: quaestor restart Worker --rolling
     """
-    command = Command.RESTART_ROLLING if rolling else Command.RESTART
-    limit_s = timeout_s if rolling else _or_default(timeout_s)
-    _command(command, selectors, name, no_wait=no_wait, timeout_s=limit_s)
+    command = MemberCommand.RESTART_ROLLING if rolling else MemberCommand.RESTART
+    limit_s = timeout_s if rolling else _resolve_timeout(timeout_s)
+    _run_and_wait(command, selectors, name, no_wait=no_wait, timeout_s=limit_s)
 
 
 @click.command()
 @selectors_argument
-@wait_options
+@add_wait_options
 @cluster_option
 def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Take members out of discovery. They keep running, finish their requests and get no new ones.
@@ -146,12 +151,12 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 
     Example: quaestor drain Worker/2
     """
-    _command(Command.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_or_default(timeout_s))
+    _run_and_wait(MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s))
 
 
 @click.command(name="run-now")
 @selectors_argument
-@wait_options
+@add_wait_options
 @cluster_option
 def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Run a job now, and wait for its result.
@@ -163,4 +168,4 @@ def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, time
 
     Example: quaestor run-now Backup
     """
-    _command(Command.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
+    _run_and_wait(MemberCommand.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)

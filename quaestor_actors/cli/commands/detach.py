@@ -19,75 +19,77 @@ import click
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.output_file import move_output, open_in_memory
-from quaestor_actors.adapters.output.own_output import without_blocking
+from quaestor_actors.adapters.output.own_output import wrap_nonblocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.transport.running_clusters import command_for
+from quaestor_actors.transport.running_clusters import format_command
 from quaestor_actors.util import mounts, system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
 
 LOG_NAME = "launcher.log"
-LONGEST_LOG = 10_000_000
-"""In bytes; a longer log is rotated, when a cluster starts and while it runs."""
-MARGIN_S = 30.0
-"""Added to the time after which the launcher itself reports the state of the start."""
-QUIET_S = 3.0
-"""After this time the command says what it waits for."""
-POLL_S = 1.0
+MAX_LOG_BYTES = 10_000_000
+"""The size above which the log is rotated, when a cluster starts and while it runs."""
+START_MARGIN_S = 30.0
+"""The seconds that the command waits beyond the time at which the launcher reports the state of the start."""
+PROGRESS_DELAY_S = 3.0
+"""The seconds after which the command shows what it waits for."""
+POLL_INTERVAL_S = 1.0
 
-Ready = Callable[[str], None]
-"""Called once with a line: the cluster serves, or its start-up deadline is over."""
+ReadyCallback = Callable[[str], None]
+"""A function that gets a status line once, when the cluster serves or its start-up deadline is over."""
 
 
-def run_in_background(spec: ClusterSpec, launch: Callable[[Ready], int]) -> int:
+def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int]) -> int:
     """Launch a cluster in a new process, and return in both processes.
 
-    The new process returns the exit code of the launcher, the present one the exit code for the start.
+    The new process returns the exit code of the launcher, the calling one the exit code for the start.
 
     Raises:
         ConflictError: the cluster runs already.
         OperationError: its directories or its log cannot be used, or it did not start in time.
     """
-    base = runtime_directory.make_private(runtime_directory.base_directory(os.environ))
-    LauncherLock(runtime_directory.make_private(base / spec.name), spec.name).release()
-    path = log_of(spec.name)
+    base = runtime_directory.make_private_directory(runtime_directory.find_base_directory(os.environ))
+    LauncherLock(runtime_directory.make_private_directory(base / spec.name), spec.name).release()
+    path = get_launcher_log_path(spec.name)
     try:
-        remote_disks.require_answer(path.parent)
+        remote_disks.require_responsive_disk(path.parent)
     except UnresponsiveError as error:
         click.echo(f"quaestor: {error}; the output of the cluster waits in memory", err=True)
         log, begins_at = open_in_memory(path), None
     else:
-        runtime_directory.make_private(path.parent)
-        log = _opened(path)
+        runtime_directory.make_private_directory(path.parent)
+        log = _open_log(path)
         begins_at = os.lseek(log, 0, os.SEEK_END)
         if mounts.is_remote(path.parent):
             # See `open_own_output`.
             os.close(log)
             log = open_in_memory(path)
-    news, report = os.pipe2(os.O_CLOEXEC)
+    status_pipe, report_pipe = os.pipe2(os.O_CLOEXEC)
     sys.stdout.flush()
     sys.stderr.flush()
     pid = os.fork()
     if pid:
-        os.close(report)
-        return _await_start(spec, pid, news=news, log=path, read_log=partial(_read_log, path, begins_at, log))
+        os.close(report_pipe)
+        return _await_start(
+            spec, pid, status_pipe=status_pipe, log=path, read_log=partial(_read_log, path, begins_at, log)
+        )
     os.setsid()
     nothing = os.open(os.devnull, os.O_RDONLY)
     os.dup2(nothing, 0)
-    _write_to(log)
+    _redirect_output(log)
     if _is_in_memory(2):
         # The last error comes after the launcher's last line.
         atexit.register(open_log_stream(path).write, "")
-    return launch(lambda status: _report(report, status))
+    return launch(lambda status: _report_status(report_pipe, status))
 
 
-def log_of(cluster: str) -> Path:
+def get_launcher_log_path(cluster: str) -> Path:
     """Return the log of a launcher in the background."""
-    return runtime_directory.log_directory(os.environ, cluster) / LOG_NAME
+    return runtime_directory.find_default_log_directory(os.environ, cluster) / LOG_NAME
 
 
 def open_log_stream(path: Path) -> TextIO:
@@ -95,34 +97,34 @@ def open_log_stream(path: Path) -> TextIO:
 
     It rotates a log that is too long, and creates a new one if the log was removed or renamed.
     """
-    return without_blocking(sys.stderr, keep_file=partial(_keep_log, path))
+    return wrap_nonblocking(sys.stderr, keep_file=partial(_maintain_log, path))
 
 
-def _keep_log(path: Path) -> None:
-    # A full disk or a missing folder must not end the launcher; the next line tries again.
+def _maintain_log(path: Path) -> None:
+    # A full disk or a missing directory must not end the launcher; the next line tries again.
     with contextlib.suppress(OSError, OperationError):
         if _is_in_memory(2):
-            runtime_directory.make_private(path.parent)
+            runtime_directory.make_private_directory(path.parent)
             move_output(2, path)
-        elif not _is_written_to(path):
-            runtime_directory.make_private(path.parent)
-            _write_to(_opened(path))
-        if path.stat().st_size > LONGEST_LOG:
-            _rotate(path)
+        elif not _is_stderr_file(path):
+            runtime_directory.make_private_directory(path.parent)
+            _redirect_output(_open_log(path))
+        if path.stat().st_size > MAX_LOG_BYTES:
+            _rotate_log(path)
 
 
 def _is_in_memory(descriptor: int) -> bool:
     return str(Path(f"/proc/self/fd/{descriptor}").readlink()).startswith("/memfd:")
 
 
-def _is_written_to(path: Path) -> bool:
+def _is_stderr_file(path: Path) -> bool:
     try:
         return os.path.samestat(path.stat(), os.fstat(sys.stderr.fileno()))
     except FileNotFoundError:
         return False
 
 
-def _write_to(log: int) -> None:
+def _redirect_output(log: int) -> None:
     """Redirect standard output and standard error to a file."""
     os.dup2(log, 1)
     os.dup2(log, 2)
@@ -130,25 +132,25 @@ def _write_to(log: int) -> None:
         os.close(log)
 
 
-def _rotate(path: Path) -> None:
+def _rotate_log(path: Path) -> None:
     # Copied and emptied, not renamed: other processes of the cluster have the same file open, and may still write.
-    former = path.with_name(f"{LOG_NAME}.1")
-    copy = os.open(former, rotation.WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
+    previous = path.with_name(f"{LOG_NAME}.1")
+    copy = os.open(previous, rotation.WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(copy, "wb") as target, path.open("rb") as source:
         shutil.copyfileobj(source, target)
     os.truncate(path, 0)
 
 
-def _opened(path: Path) -> int:
+def _open_log(path: Path) -> int:
     try:
-        if path.exists() and path.stat().st_size > LONGEST_LOG:
+        if path.exists() and path.stat().st_size > MAX_LOG_BYTES:
             path.replace(path.with_name(f"{LOG_NAME}.1"))
-        return os.open(path, rotation.WRITE | os.O_CREAT | os.O_APPEND, 0o600)
+        return os.open(path, rotation.WRITE_FLAGS | os.O_CREAT | os.O_APPEND, 0o600)
     except OSError as error:
         raise OperationError(f"cannot write the log {path}: {error.strerror}") from error
 
 
-def _report(pipe: int, status: str) -> None:
+def _report_status(pipe: int, status: str) -> None:
     try:
         os.write(pipe, status.encode())
     except BrokenPipeError:
@@ -164,60 +166,63 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
             file.seek(begins_at)
             written = file.read()
     if _is_in_memory(descriptor):
-        written += os.pread(descriptor, LONGEST_LOG, 0)
+        written += os.pread(descriptor, MAX_LOG_BYTES, 0)
     return written.decode(errors="replace")
 
 
-def _await_readable(descriptors: list[int], cluster: str, patience_s: float) -> list[int]:
-    """Return the readable descriptors; none after a time. Meanwhile show what the start of a cluster waits for."""
-    deadline = time.monotonic() + patience_s
-    if ready := select.select(descriptors, [], [], QUIET_S)[0]:
+def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
+    """Return the readable descriptors, or none at the timeout. Meanwhile show what the cluster's start waits for."""
+    deadline = time.monotonic() + timeout_s
+    if ready := select.select(descriptors, [], [], PROGRESS_DELAY_S)[0]:
         return ready
     # The launcher has been forked by now, so it does not get these modules.
-    from quaestor_actors.cli.terminal.following import progress_on_stderr
-    from quaestor_actors.operations.queries.hosts import fetch_here_in, hosts_of
-    from quaestor_actors.operations.waiting.goals import Blocker, WantedState, blocker_line
-    from quaestor_actors.operations.waiting.waiting import look_at
+    from quaestor_actors.cli.terminal.following import create_stderr_progress
+    from quaestor_actors.operations.queries.hosts import fetch_local_status, index_hosts_by_name
+    from quaestor_actors.operations.waiting.goals import Blocker, WantedState, format_blocker_line
+    from quaestor_actors.operations.waiting.waiting import find_wait_blockers
 
-    progress = progress_on_stderr()
+    progress = create_stderr_progress()
     try:
         while not ready and (left_s := deadline - time.monotonic()) > 0:
             store = ""
             try:
-                status = fetch_here_in(runtime_directory.base_directory(os.environ) / cluster)
-                blockers = look_at(hosts_of(status).values(), (), WantedState.SERVING, now=time.time()).blockers
+                status = fetch_local_status(runtime_directory.find_base_directory(os.environ) / cluster)
+                blockers = find_wait_blockers(
+                    index_hosts_by_name(status).values(), (), WantedState.SERVING, now=time.time()
+                ).blockers
                 if (registry := status.tree.registry) is not None and registry.reason:
                     store = f"; {registry.store} cannot be used yet"
             except (NotRunningError, OperationError):
                 blockers = (Blocker(name="the cluster", state="starting", reason="it does not answer yet"),)
             if blockers:
-                progress.show(blocker_line(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
-            ready = select.select(descriptors, [], [], POLL_S)[0]
+                progress.show(format_blocker_line(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
+            ready = select.select(descriptors, [], [], POLL_INTERVAL_S)[0]
     finally:
         progress.clear()
     return ready
 
 
-def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, read_log: Callable[[], str]) -> int:
-    ended = system_calls.pidfd_open(pid)
-    patience_s = readiness.ready_within_s(spec) + MARGIN_S
+def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]) -> int:
+    launcher_pidfd = system_calls.pidfd_open(pid)
+    timeout_s = readiness.compute_max_startup_s(spec) + START_MARGIN_S
     try:
-        ready = _await_readable([news, ended], spec.name, patience_s)
+        ready = _await_readable([status_pipe, launcher_pidfd], spec.name, timeout_s)
     except KeyboardInterrupt:
         click.echo(f"quaestor: {spec.name} keeps running in the background (pid {pid}); its log is {log}", err=True)
         return ExitCode.INTERRUPTED
     # The end of the launcher closes the pipe, too; then there is nothing to read.
-    if news in ready and (status := os.read(news, 4096).decode(errors="replace")):
-        base = runtime_directory.base_directory(os.environ)
+    if status_pipe in ready and (status := os.read(status_pipe, 4096).decode(errors="replace")):
+        base = runtime_directory.find_base_directory(os.environ)
         click.echo(
             f"quaestor: {spec.name} runs in the background (pid {pid}): {status}; its log is {log}. "
-            f"`{command_for('status', base, spec.name)}` shows it, `{command_for('down', base, spec.name)}` stops it",
+            f"`{format_command('status', base, spec.name)}` shows it, "
+            f"`{format_command('down', base, spec.name)}` stops it",
             err=True,
         )
         return ExitCode.OK
     if not ready:
         raise OperationError(
-            f"{spec.name} (pid {pid}) did not start within {patience_s:g} s, and keeps trying; its log is {log}"
+            f"{spec.name} (pid {pid}) did not start within {timeout_s:g} s, and keeps trying; its log is {log}"
         )
     _, status_of_process = os.waitpid(pid, 0)
     click.echo(read_log().rstrip("\n"), err=True)

@@ -14,14 +14,19 @@ import click
 from quaestor_actors.adapters.machine import kernel
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.options import config_option, host_option
-from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.configuration import Reader, Reading, as_launched, read_leading
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, Piece, ShownList
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    ConfigurationReading,
+    read_cluster_or_balancer,
+    read_like_launcher,
+)
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
 
-_MISSING = "not found in"
+_NO_CONFIGURATION_TEXT = "not found in"
 """A part of the error if there is no configuration."""
 
 _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
@@ -29,7 +34,7 @@ _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 _COLUMNS: tuple[Column[Finding], ...] = (
     Column(title="SEVERITY", text=lambda one: one.severity.value, colour=lambda one: _COLOURS[one.severity]),
     Column(title="CHECK", text=lambda one: one.check),
-    Column(title="WHAT", text=lambda one: one.what, takes_rest=True),
+    Column(title="WHAT", text=lambda one: one.what, is_flexible=True),
     Column(title="WHERE", text=lambda one: one.where),
     Column(title="REMEDY", text=lambda one: one.remedy),
 )
@@ -38,8 +43,8 @@ _COLUMNS: tuple[Column[Finding], ...] = (
 @click.command
 @config_option
 @host_option
-@output_options_of_constants
-def doctor(config_directory: Path | None, host: str | None, output: Output) -> int:
+@add_static_output_options
+def doctor(config_directory: Path | None, host: str | None, output: OutputOptions) -> int:
     """Find problems with the clusters on this machine. Change nothing.
 
     Each finding says what is wrong, where, and how to fix it. The command looks for leftovers of killed clusters,
@@ -48,51 +53,59 @@ def doctor(config_directory: Path | None, host: str | None, output: Output) -> i
 
     Example: quaestor doctor -c conf
     """
-    shown = output.show(lambda: _look(config_directory, host))
-    return ExitCode.NOT_HEALTHY if shown.rows else ExitCode.OK
+    listing = output.show(lambda: _run_checks(config_directory, host))
+    return ExitCode.NOT_HEALTHY if listing.rows else ExitCode.OK
 
 
-def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
+def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Finding]:
     # These two come first, because they fork: nothing here may have started a thread before.
     if (refusal := kernel.find_refused_call()) is not None:
         found = Finding(
-            check="kernel", severity=Severity.ERROR, what=refusal, where="this machine", remedy=kernel.NEEDS
+            check="kernel", severity=Severity.ERROR, what=refusal, where="this machine", remedy=kernel.REQUIREMENT_TEXT
         )
-        return doctor_listing([found], notes=("nothing else was checked",))
-    reading, fault = _read(directory, host)
-    from quaestor_actors.cli.doctor.clusters import of_clusters
+        return build_doctor_listing([found], remarks=("nothing else was checked",))
+    reading, config_finding = _try_read_configuration(directory, host)
+    from quaestor_actors.cli.doctor.clusters import check_clusters
     from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
-    from quaestor_actors.cli.doctor.installation import of_installation, of_running_code
-    from quaestor_actors.cli.doctor.peers import of_peers
+    from quaestor_actors.cli.doctor.installation import check_installation, check_running_code
+    from quaestor_actors.cli.doctor.peers import check_peers
 
-    base = runtime_directory.base_directory(os.environ)
-    # Clusters of a login, and those that cron or `su` have started, are in different folders.
+    base = runtime_directory.find_base_directory(os.environ)
+    # Clusters of a login, and those that cron or `su` have started, are in different directories.
     others = [
-        each for each in runtime_directory.other_base_directories(os.environ) if os.access(each, os.R_OK | os.X_OK)
+        each for each in runtime_directory.list_other_base_directories(os.environ) if os.access(each, os.R_OK | os.X_OK)
     ]
-    findings = [*of_installation(), *(found for each in (base, *others) for found in of_clusters(each)), *of_peers()]
-    findings += (found for each in (base, *others) for found in of_running_code(each))
-    notes: tuple[str, ...] = ()
-    if fault is not None:
-        findings.append(fault)
+    findings = [
+        *check_installation(),
+        *(found for each in (base, *others) for found in check_clusters(each)),
+        *check_peers(),
+    ]
+    findings += (found for each in (base, *others) for found in check_running_code(each))
+    remarks: tuple[str, ...] = ()
+    if config_finding is not None:
+        findings.append(config_finding)
     elif reading is None:
-        notes = ("no configuration found, so ports, secrets, etcd and limits were not checked: use -c DIR",)
+        remarks = ("no configuration found, so ports, secrets, etcd and limits were not checked: use -c DIR",)
     else:
-        from quaestor_actors.cli.doctor.configuration import of_configuration
+        from quaestor_actors.cli.doctor.configuration import check_configuration
 
-        findings += of_configuration(reading.spec, base)
+        findings += check_configuration(reading.spec, base)
     programs = list(check_etcd_programs(None if reading is None else reading.spec))
     findings += (each for each in programs if isinstance(each, Finding))
-    notes += tuple(each for each in programs if isinstance(each, str))
+    remarks += tuple(each for each in programs if isinstance(each, str))
     # Groups may use the etcd of the configuration.
-    return doctor_listing(list(dict.fromkeys(findings)), notes=notes)
+    return build_doctor_listing(list(dict.fromkeys(findings)), remarks=remarks)
 
 
-def _read(directory: Path | None, host: str | None) -> tuple[Reading | None, Finding | None]:
+def _try_read_configuration(
+    directory: Path | None, host: str | None
+) -> tuple[ConfigurationReading | None, Finding | None]:
     try:
-        return Reader(partial(as_launched, partial(read_leading, host=host)), directory).result(), None
+        return ConfigurationReader(
+            partial(read_like_launcher, partial(read_cluster_or_balancer, host=host)), directory
+        ).wait_for_result(), None
     except ConfigError as error:
-        if _MISSING not in str(error):
+        if _NO_CONFIGURATION_TEXT not in str(error):
             first = str(error).splitlines()[0]
             options = (*(("-c", str(directory)) if directory else ()), *(("--host", host) if host else ()))
             remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its errors"
@@ -104,22 +117,22 @@ def _read(directory: Path | None, host: str | None) -> tuple[Reading | None, Fin
     return None, None
 
 
-def doctor_listing(findings: list[Finding], *, notes: tuple[str, ...] = ()) -> ShownList[Finding]:
-    """Return the problems, the worst first."""
+def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = ()) -> OutputListing[Finding]:
+    """Return the listing of the findings, the worst first."""
     rows = sorted(findings, key=lambda one: list(Severity).index(one.severity))
-    return ShownList(
+    return OutputListing(
         columns=_COLUMNS,
         rows=rows,
         document={
             "schemaVersion": SCHEMA_VERSION,
             "findings": [{**asdict(one), "severity": one.severity.value} for one in rows],
         },
-        drawing=tuple(line for one in rows for line in _drawn(one)),
-        notes=(*notes, *(() if rows else ("nothing is wrong",))),
+        custom_lines=tuple(line for one in rows for line in _render_finding(one)),
+        remarks=(*remarks, *(() if rows else ("nothing is wrong",))),
     )
 
 
-def _drawn(one: Finding) -> Iterator[tuple[Piece, ...]]:
+def _render_finding(one: Finding) -> Iterator[tuple[TextSpan, ...]]:
     yield (one.severity.value, _COLOURS[one.severity]), (f": {one.what}", None)
     yield ((f"  where   {one.where}", None),)
     yield ((f"  remedy  {one.remedy}", None),)

@@ -1,4 +1,4 @@
-"""`quaestor down`: end a cluster in order, and if wanted also the members that would run on."""
+"""`quaestor down`: stop a cluster gracefully, and on request also the members that would keep running."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli.options import Seconds, cluster_option
-from quaestor_actors.cli.terminal.following import progress_on_stderr
-from quaestor_actors.cli.terminal.progress_line import Progress
-from quaestor_actors.core.diagnosis.problems import run_on
-from quaestor_actors.core.hosts.near_names import listed
-from quaestor_actors.daemon.launcher.leftover_members import end_left_members, ending_with_cluster
-from quaestor_actors.daemon.launcher.service_unit import start_command
+from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.terminal.following import create_stderr_progress
+from quaestor_actors.cli.terminal.progress_line import ProgressReporter
+from quaestor_actors.core.diagnosis.problems import describe_leftover_members
+from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.daemon.launcher.leftover_members import end_unsupervised_members, select_ending_with_cluster
+from quaestor_actors.daemon.launcher.service_unit import find_start_command
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import fetch_every_host, own_host
-from quaestor_actors.operations.waiting.ending import EndOfCluster
-from quaestor_actors.transport.running_clusters import find_living, left_in_folders
+from quaestor_actors.operations.queries.hosts import fetch_status_of_all_hosts, read_own_host_name
+from quaestor_actors.operations.waiting.shutdown import ClusterShutdown
+from quaestor_actors.transport.running_clusters import find_live_cluster, find_orphans_by_directory
 
-QUIET_S = 1.0
-"""Most clusters end within this time, so there is nothing to report."""
+PROGRESS_DELAY_S = 1.0
+"""The seconds before progress is shown. Most clusters stop within this time, so there is nothing to report."""
 
 
 @click.command()
@@ -36,7 +36,7 @@ QUIET_S = 1.0
 @click.option(
     "--timeout",
     "timeout_s",
-    type=Seconds(min=0, max=86400),
+    type=SecondsParamType(min=0, max=86400),
     metavar="S",
     help="Exit with 124 after this many seconds. The cluster continues to stop. Default: no limit.",
 )
@@ -51,9 +51,9 @@ def down(name: str | None, *, with_members: bool, force: bool, timeout_s: float 
 
     Example: quaestor down --members
     """
-    wait = _Wait(deadline=None if timeout_s is None else time.monotonic() + timeout_s)
+    wait = _ShutdownWait(deadline=None if timeout_s is None else time.monotonic() + timeout_s)
     try:
-        _down(name, wait, with_members=with_members, force=force)
+        _stop_cluster(name, wait, with_members=with_members, force=force)
     except KeyboardInterrupt:
         wait.give_up("no longer watching", ExitCode.INTERRUPTED)
     finally:
@@ -61,16 +61,16 @@ def down(name: str | None, *, with_members: bool, force: bool, timeout_s: float 
 
 
 @dataclass(slots=True, kw_only=True)
-class _Wait:
-    """The waiting of one command."""
+class _ShutdownWait:
+    """The deadline and progress display of a command that waits for a cluster to stop."""
 
     deadline: float | None
-    quiet_until: float = field(default_factory=lambda: time.monotonic() + QUIET_S)
-    progress: Progress = field(default_factory=progress_on_stderr)
-    goes_on: str = "nothing has been asked to stop yet"
-    """What happens without the command."""
+    quiet_until: float = field(default_factory=lambda: time.monotonic() + PROGRESS_DELAY_S)
+    progress: ProgressReporter = field(default_factory=create_stderr_progress)
+    exit_hint: str = "nothing has been asked to stop yet"
+    """The text that says what happens if the command exits now."""
 
-    def show(self, what: str, next_step: str = "") -> None:
+    def show_progress(self, what: str, next_step: str = "") -> None:
         """Show what the command waits for, or give up when the time is over."""
         left_s = None if self.deadline is None else self.deadline - time.monotonic()
         if left_s is not None and left_s <= 0:
@@ -79,75 +79,86 @@ class _Wait:
             self.progress.show(what, left_s=left_s, next_step=next_step)
 
     def give_up(self, why: str, code: ExitCode) -> None:
-        """End the command, and say what happens without it."""
+        """Exit the command, and say what happens without it."""
         self.progress.clear()
-        click.echo(f"quaestor: {why}; {self.goes_on}", err=True)
+        click.echo(f"quaestor: {why}; {self.exit_hint}", err=True)
         raise click.exceptions.Exit(code)
 
 
-def _down(name: str | None, wait: _Wait, *, with_members: bool, force: bool) -> None:
+def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, force: bool) -> None:
     try:
-        directory = find_living(os.environ, name)
+        directory = find_live_cluster(os.environ, name)
     except NotRunningError:
-        left = left_in_folders(os.environ, name) if with_members else {}
-        if not left:
+        orphans = find_orphans_by_directory(os.environ, name) if with_members else {}
+        if not orphans:
             raise
-        if len(left) > 1:
-            names = ", ".join(each.name for each in left)
+        if len(orphans) > 1:
+            names = ", ".join(each.name for each in orphans)
             raise OperationError(f"several clusters have left members: {names}; name one with --cluster") from None
-        for folder, members in left.items():
-            _end_members(folder, members, wait, force=force)
+        for runtime_path, members in orphans.items():
+            _stop_orphans(runtime_path, members, wait, force=force)
         return
-    hints = _hints(directory)
+    hints = _collect_hints(directory)
 
-    def asked() -> None:
-        wait.goes_on = f"{directory.name} continues to stop, and `quaestor down` waits for it again"
+    def on_stop_requested() -> None:
+        wait.exit_hint = f"{directory.name} continues to stop, and `quaestor down` waits for it again"
 
-    ending = EndOfCluster(directory=directory, with_members=with_members, force=force, waiting=wait.show, asked=asked)
-    has_left = ending.follow()
+    ending = ClusterShutdown(
+        directory=directory,
+        with_members=with_members,
+        force=force,
+        on_waiting=wait.show_progress,
+        on_accepted=on_stop_requested,
+    )
+    has_left = ending.stop_and_wait()
     wait.progress.clear()
     click.echo(f"down {directory.name}: stopped")
     for hint in hints:
         click.echo(f"quaestor: {hint}", err=True)
-    left = {folder.absolute(): members for folder, members in left_in_folders(os.environ, directory.name).items()}
-    members = left.get(directory.absolute(), {})
-    due = members if with_members else ending_with_cluster(directory, members) if has_left else {}
+    orphans = {
+        runtime_path.absolute(): members
+        for runtime_path, members in find_orphans_by_directory(os.environ, directory.name).items()
+    }
+    members = orphans.get(directory.absolute(), {})
+    due = members if with_members else select_ending_with_cluster(directory, members) if has_left else {}
     if due:
-        _end_members(directory, due, wait, force=force)
+        _stop_orphans(directory, due, wait, force=force)
     if running := {pid: member for pid, member in members.items() if pid not in due}:
-        click.echo(f"quaestor: {run_on(running, directory.name)}", err=True)
+        click.echo(f"quaestor: {describe_leftover_members(running, directory.name)}", err=True)
 
 
-def _hints(directory: Path) -> list[str]:
-    """Return what an operator should know after the end of a cluster; only the running cluster can tell it."""
+def _collect_hints(directory: Path) -> list[str]:
+    """Return what an operator should know after a cluster has stopped. Call it while the cluster still runs."""
     found = []
-    launcher = runtime_directory.launcher_of(directory)
-    if launcher is not None and (command := start_command(launcher)) is not None:
+    launcher = runtime_directory.find_launcher_pid(directory)
+    if launcher is not None and (command := find_start_command(launcher)) is not None:
         found.append(f"it ran as a service: `{command}` starts it again")
     with suppress(NotRunningError, OperationError):
-        if here := own_host(directory):
-            others = [host.name for host in fetch_every_host(directory).hosts if host.state == "joined"]
+        if here := read_own_host_name(directory):
+            others = [host.name for host in fetch_status_of_all_hosts(directory).hosts if host.state == "joined"]
             if others:
                 keeps = "keeps" if len(others) == 1 else "keep"
-                found.append(f"only {here} has stopped; {listed(others)} {keeps} running until `quaestor down` there")
+                found.append(
+                    f"only {here} has stopped; {format_name_list(others)} {keeps} running until `quaestor down` there"
+                )
     return found
 
 
-def _end_members(directory: Path, members: Mapping[int, str], wait: _Wait, *, force: bool) -> None:
-    """End members that no cluster keeps any more.
+def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWait, *, force: bool) -> None:
+    """Stop members that no cluster supervises any more.
 
     Raises:
-        OperationError: some cannot be ended.
+        OperationError: some members cannot be stopped.
     """
 
-    def waiting(names: Sequence[str], left_s: float) -> None:
+    def on_waiting(names: Sequence[str], left_s: float) -> None:
         others = f" and {len(names) - 1} more" if len(names) > 1 else ""
         left = f"{names[0]}{others}"
         end = shlex.join(("quaestor", "down", "--members", "--force", "--cluster", directory.name))
-        wait.goes_on = f"{left} may still end, `{end}` kills at once"
-        wait.show(f"waiting for {left}", f"killed in {left_s:.0f} s")
+        wait.exit_hint = f"{left} may still end, `{end}` kills at once"
+        wait.show_progress(f"waiting for {left}", f"killed in {left_s:.0f} s")
 
-    living = end_left_members(directory, members, force=force, waiting=waiting)
+    living = end_unsupervised_members(directory, members, force=force, on_waiting=on_waiting)
     wait.progress.clear()
     for pid, member in members.items():
         if pid not in living:

@@ -10,25 +10,29 @@ from typing import NoReturn
 
 import click
 
-from quaestor_actors.cli.options import cluster_option, period_options
-from quaestor_actors.cli.shell_completion import subject_names
-from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
+from quaestor_actors.cli.options import add_period_options, cluster_option
+from quaestor_actors.cli.shell_completion import complete_subjects
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.events_of_hosts import EVENTS, EventsOfHosts
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, ClusterEventReader
 from quaestor_actors.operations.queries.group_events import GroupEvents
 from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.records import choice_among, log_directory_of, records_of
-from quaestor_actors.operations.remarks import remark
-from quaestor_actors.operations.views.events import HostEvent, event_line, host_events_listing
-from quaestor_actors.operations.views.listing import Form, ShownList, drawn_line, rendered
+from quaestor_actors.operations.queries.records import (
+    describe_cluster_choice,
+    find_log_directory,
+    open_host_records_by_name,
+)
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing, format_event_line
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_line, render_listing
 
 
 @click.command()
-@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=subject_names)
+@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_subjects)
 @click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new events until Ctrl+C.")
-@period_options
+@add_period_options
 @click.option(
     "-n",
     "--lines",
@@ -36,14 +40,14 @@ from quaestor_actors.operations.views.listing import Form, ShownList, drawn_line
     "count",
     type=click.IntRange(min=0),
     metavar="N",
-    help=f"Show only the newest N events. Default: {EVENTS}, or all with --since or --until.",
+    help=f"Show only the newest N events. Default: {DEFAULT_EVENT_COUNT}, or all with --since or --until.",
 )
 @cluster_option
-@output_options_of_constants
+@add_static_output_options
 def events(
     selectors: tuple[str, ...],
     name: str | None,
-    output: Output,
+    output: OutputOptions,
     *,
     period: Period,
     is_followed: bool,
@@ -56,26 +60,26 @@ def events(
 
     Example: quaestor events Worker/2 --since 10m
     """
-    logs = _logs(name, selectors)
+    logs = _choose_log_directory(name, selectors)
     cluster = "" if logs is None else logs.name
     if count is None and not period:
-        count = EVENTS
+        count = DEFAULT_EVENT_COUNT
     try:
-        source = EventsOfHosts(logs, records_of(cluster) if cluster else HostRecords(), selectors)
-        found = source.newest(period, count)
+        source = ClusterEventReader(logs, open_host_records_by_name(cluster) if cluster else HostRecords(), selectors)
+        found = source.read_newest(period, count)
     except NotRunningError as error:
-        remark(f"these are the events of this host alone ({error})")
-        source = EventsOfHosts(logs, HostRecords(), selectors)
-        found = source.newest(period, count)
+        emit_remark(f"these are the events of this host alone ({error})")
+        source = ClusterEventReader(logs, HostRecords(), selectors)
+        found = source.read_newest(period, count)
     if is_followed:
-        _follow(source, found, cluster=cluster, output=output)
-    output.show(lambda: host_events_listing(found, cluster=cluster, notes=source.notes))
+        _follow_events(source, found, cluster=cluster, output=output)
+    output.show(lambda: build_host_events_listing(found, cluster=cluster, remarks=source.warnings))
 
 
-def _logs(name: str | None, selectors: Sequence[str]) -> Path | None:
+def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | None:
     """Return the log directory of the cluster; None: the events are those of groups alone."""
     try:
-        directory = log_directory_of(name)
+        directory = find_log_directory(name)
     except NotRunningError:
         if name is not None or not GroupEvents().exists:
             raise
@@ -85,36 +89,38 @@ def _logs(name: str | None, selectors: Sequence[str]) -> Path | None:
         if not _are_groups(selectors):
             raise
         return None
-    if name is None and (choice := choice_among(directory)) and not _are_groups(selectors):
-        remark(choice)
+    if name is None and (choice := describe_cluster_choice(directory)) and not _are_groups(selectors):
+        emit_remark(choice)
     return directory
 
 
 def _are_groups(selectors: Sequence[str]) -> bool:
-    return bool(selectors) and all(GroupEvents().added([each], count=1) for each in selectors)
+    return bool(selectors) and all(GroupEvents().read_new([each], count=1) for each in selectors)
 
 
-def _follow(source: EventsOfHosts, found: Sequence[HostEvent], *, cluster: str, output: Output) -> NoReturn:
-    if output.form is Form.TSV:
-        click.echo(rendered(host_events_listing((), cluster=cluster), Form.TSV))
+def _follow_events(
+    source: ClusterEventReader, found: Sequence[HostEvent], *, cluster: str, output: OutputOptions
+) -> NoReturn:
+    if output.form is OutputFormat.TSV:
+        click.echo(render_listing(build_host_events_listing((), cluster=cluster), OutputFormat.TSV))
     while True:
         for one in found:
-            listing = host_events_listing([one], cluster=cluster)
-            _show(listing.rows[0], listing, output)
+            listing = build_host_events_listing([one], cluster=cluster)
+            _print_event(listing.rows[0], listing, output)
         sys.stdout.flush()
-        time.sleep(source.poll_s)
-        found = source.added()
+        time.sleep(source.poll_interval_s)
+        found = source.read_new()
 
 
-def _show(event: Event, listing: ShownList[Event], output: Output) -> None:
+def _print_event(event: Event, listing: OutputListing[Event], output: OutputOptions) -> None:
     """Show one event: as a line, as the row of a list, or as a document like that of the list."""
-    screen = output.screen()
+    screen = output.measure_screen()
     match output.form:
-        case Form.TABLE | Form.WIDE:
-            width = screen.width if output.form is Form.TABLE else None
-            text = drawn_line(event_line(event), width=width, has_colours=screen.has_colours)
-        case Form.TSV:
-            text = rendered(listing, Form.TSV).partition("\n")[2]
+        case OutputFormat.TABLE | OutputFormat.WIDE:
+            width = screen.width if output.form is OutputFormat.TABLE else None
+            text = render_line(format_event_line(event), width=width, has_colours=screen.has_colours)
+        case OutputFormat.TSV:
+            text = render_listing(listing, OutputFormat.TSV).partition("\n")[2]
         case _:
-            text = rendered(listing, output.form, is_compact=True)
+            text = render_listing(listing, output.form, is_compact=True)
     click.echo(text, color=screen.has_colours)

@@ -7,11 +7,17 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quaestor_actors.cli.server_options import address_of, server_options
-from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.cli.server_options import add_server_options, normalize_address
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.server_access import Access
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, Tier, colour_of_state
+from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.views.listing import (
+    SCHEMA_VERSION,
+    Column,
+    OutputListing,
+    TableTier,
+    choose_state_colour,
+)
 
 if TYPE_CHECKING:
     import grpc
@@ -32,7 +38,7 @@ class HealthAnswer:
 
     address: str
     service: str
-    """Empty: the server as a whole."""
+    """The service's name; empty: the server as a whole."""
     status: str
     reason: str
     remedy: str = ""
@@ -41,29 +47,34 @@ class HealthAnswer:
 
 _COLUMNS: tuple[Column[HealthAnswer], ...] = (
     Column(title="ADDRESS", text=lambda one: one.address),
-    Column(title="SERVICE", text=lambda one: one.service or "-", exact=lambda one: one.service, tier=Tier.CONDENSED),
-    Column(title="STATUS", text=lambda one: one.status, colour=lambda one: colour_of_state(one.status)),
-    Column(title="WHY", text=lambda one: one.reason, takes_rest=True, is_telling=lambda one: bool(one.reason)),
+    Column(
+        title="SERVICE",
+        text=lambda one: one.service or "-",
+        exact_text=lambda one: one.service,
+        tier=TableTier.CONDENSED,
+    ),
+    Column(title="STATUS", text=lambda one: one.status, colour=lambda one: choose_state_colour(one.status)),
+    Column(title="WHY", text=lambda one: one.reason, is_flexible=True, is_informative=lambda one: bool(one.reason)),
 )
 
 
-def health_listing(verdict: HealthAnswer) -> ShownList[HealthAnswer]:
-    """Return a verdict as a list of one."""
+def build_health_listing(verdict: HealthAnswer) -> OutputListing[HealthAnswer]:
+    """Return a listing with one row for the answer."""
     fields = ("address", "service", "status", "reason")
-    return ShownList(
+    return OutputListing(
         columns=_COLUMNS,
         rows=(verdict,),
         document={"schemaVersion": SCHEMA_VERSION, "checks": [{name: getattr(verdict, name) for name in fields}]},
-        notes=(f"quaestor: {verdict.remedy}",) if verdict.remedy else (),
+        remarks=(f"quaestor: {verdict.remedy}",) if verdict.remedy else (),
     )
 
 
 @click.command
-@click.argument("address", callback=address_of, metavar="ADDRESS")
+@click.argument("address", callback=normalize_address, metavar="ADDRESS")
 @click.argument("service", default="")
-@server_options
-@output_options
-def health(address: str, service: str, access: Access, output: Output) -> int:
+@add_server_options
+@add_output_options
+def health(address: str, service: str, access: ConnectionOptions, output: OutputOptions) -> int:
     """Ask the server at ADDRESS (HOST:PORT) whether it is serving, using grpc.health.v1.
 
     Without SERVICE, the command checks the server as a whole. It exits with 0 for SERVING, with 3 for NOT_SERVING or
@@ -71,18 +82,18 @@ def health(address: str, service: str, access: Access, output: Output) -> int:
 
     Example: quaestor health localhost:5161 Worker
     """
-    shown = output.show(lambda: health_listing(check(address, service, access)))
-    return EXIT_CODES[shown.rows[0].status]
+    listing = output.show(lambda: build_health_listing(check_health(address, service, access)))
+    return EXIT_CODES[listing.rows[0].status]
 
 
-def check(address: str, service: str, access: Access) -> HealthAnswer:
+def check_health(address: str, service: str, access: ConnectionOptions) -> HealthAnswer:
     """Return the health of a service; a server that does not answer is `unreachable`.
 
     Raises:
         OperationError: a file that the options name cannot be used.
     """
-    with access.channel(address) as channel:
-        # After the channel, which sets gRPC's environment variables.
+    with access.open_channel(address) as channel:
+        # This import comes after the channel is opened, which sets gRPC's environment variables.
         import grpc
         from grpc_health.v1 import health_pb2, health_pb2_grpc
 
@@ -90,7 +101,7 @@ def check(address: str, service: str, access: Access) -> HealthAnswer:
         try:
             response = health_pb2_grpc.HealthStub(channel).Check(request, timeout=access.timeout_s)
         except grpc.RpcError as error:
-            return _without_status(error, address=address, service=service, access=access)
+            return _classify_rpc_error(error, address=address, service=service, access=access)
         if response.status == health_pb2.HealthCheckResponse.SERVING:
             return HealthAnswer(address=address, service=service, status=SERVING, reason="")
         if response.status == health_pb2.HealthCheckResponse.NOT_SERVING:
@@ -100,10 +111,10 @@ def check(address: str, service: str, access: Access) -> HealthAnswer:
         )
 
 
-def _without_status(error: grpc.RpcError, *, address: str, service: str, access: Access) -> HealthAnswer:
+def _classify_rpc_error(error: grpc.RpcError, *, address: str, service: str, access: ConnectionOptions) -> HealthAnswer:
     import grpc
 
-    from quaestor_actors.operations.queries.grpc_failure import failure
+    from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error
 
     match error.code():
         case grpc.StatusCode.NOT_FOUND:
@@ -113,7 +124,7 @@ def _without_status(error: grpc.RpcError, *, address: str, service: str, access:
             reason = "the server does not implement grpc.health.v1.Health"
             return HealthAnswer(address=address, service=service, status=UNKNOWN, reason=reason)
         case _:
-            sentence = failure(error, address=address, access=access, service="grpc.health.v1.Health")
+            sentence = explain_rpc_error(error, address=address, access=access, service="grpc.health.v1.Health")
             reason, _, remedy = sentence.partition("; ")
             return HealthAnswer(
                 address=address,

@@ -7,12 +7,12 @@ from pathlib import Path
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.terminal.output_options import Output, output_options
-from quaestor_actors.core.changes.history import Entry, Past
-from quaestor_actors.operations.queries.history import changed_since, entry_of, history_of
-from quaestor_actors.operations.queries.records import choice_among
-from quaestor_actors.operations.views.history import HistoryRow, entry_listing, history_listing
-from quaestor_actors.operations.views.listing import ShownList
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
+from quaestor_actors.operations.queries.history import list_changed_files, load_cluster_history, require_entry
+from quaestor_actors.operations.queries.records import describe_cluster_choice
+from quaestor_actors.operations.views.history import HistoryRow, build_entry_listing, build_history_listing
+from quaestor_actors.operations.views.listing import OutputListing
 
 
 @click.command()
@@ -20,8 +20,10 @@ from quaestor_actors.operations.views.listing import ShownList
 @click.argument("file", required=False)
 @click.option("--files", "prints_file", is_flag=True, help="Print the file of configuration NUMBER exactly as it was.")
 @cluster_option
-@output_options
-def history(number: int | None, file: str | None, name: str | None, output: Output, *, prints_file: bool) -> None:
+@add_output_options
+def history(
+    number: int | None, file: str | None, name: str | None, output: OutputOptions, *, prints_file: bool
+) -> None:
     """Show the configurations that were in force: when, who applied them, the result, and what they changed.
 
     With NUMBER, the command shows one configuration and how its files differ from the last good ones before it. It
@@ -37,26 +39,28 @@ def history(number: int | None, file: str | None, name: str | None, output: Outp
     if prints_file:
         if number is None:
             raise click.UsageError("--files needs the number of a configuration: quaestor history 7 --files")
-        _, past = history_of(name)
-        click.echo(_content(entry_of(past, number), file), nl=False)
+        _, past = load_cluster_history(name)
+        click.echo(_select_file_content(require_entry(past, number), file), nl=False)
         return
 
-    def look() -> ShownList[HistoryRow]:
-        directory, past = history_of(name)
+    def build_listing() -> OutputListing[HistoryRow]:
+        directory, past = load_cluster_history(name)
         if number is None:
-            choice = "" if name is not None else choice_among(directory)
-            notes = (*_differences(past), *([choice] if choice else []))
-            return history_listing(past, cluster=directory.name, notes=notes)
-        entry = entry_of(past, number)
-        width = output.screen().width
-        return entry_listing(past, entry, _difference(past, entry), cluster=directory.name, width=width)
+            choice = "" if name is not None else describe_cluster_choice(directory)
+            remarks = (*_describe_changed_files(past), *([choice] if choice else []))
+            return build_history_listing(past, cluster=directory.name, remarks=remarks)
+        entry = require_entry(past, number)
+        width = output.measure_screen().width
+        return build_entry_listing(
+            past, entry, _diff_against_previous(past, entry), cluster=directory.name, width=width
+        )
 
-    output.show(look)
+    output.show(build_listing)
 
 
-def _content(entry: Entry, name: str | None) -> bytes:
-    files = {within: entry.configuration.files[path] for within, path in entry.configuration.by_name.items()}
-    # Included files of several folders may have the same name.
+def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:
+    files = {within: entry.configuration.files[path] for within, path in entry.configuration.paths_by_name.items()}
+    # Included files of several directories may have the same name.
     named = [each for each in files if name is not None and Path(each).name == Path(name).name]
     named = [each for each in named if f"/{name}".endswith(f"/{each}")] or named
     if name is None and len(files) == 1:
@@ -68,18 +72,18 @@ def _content(entry: Entry, name: str | None) -> bytes:
     return files[max(named, key=len)]
 
 
-def _difference(past: Past, entry: Entry) -> tuple[str, ...]:
-    former = None if entry.former is None else past.entry(entry.former)
-    if former is None:
+def _diff_against_previous(past: ConfigurationHistory, entry: HistoryEntry) -> tuple[str, ...]:
+    previous = None if entry.former is None else past.find_entry(entry.former)
+    if previous is None:
         return ()
     # Only one entry needs this, and it loads the validation library.
-    from quaestor_actors.config.difference import difference
+    from quaestor_actors.config.difference import diff_configurations
 
-    return difference(former.configuration, entry.configuration)
+    return diff_configurations(previous.configuration, entry.configuration)
 
 
-def _differences(past: Past) -> tuple[str, ...]:
-    """Return the remark on files that are others than those in force."""
-    if past.in_force is None or not (changed := changed_since(past.in_force.configuration)):
+def _describe_changed_files(past: ConfigurationHistory) -> tuple[str, ...]:
+    """Return a remark on the files that differ from the configuration in force."""
+    if past.in_force is None or not (changed := list_changed_files(past.in_force.configuration)):
         return ()
     return (f"not as in {past.in_force.number}, which is in force: {', '.join(changed)}",)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.terminal.output_options import Output, output_options
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.reports.hosts import hosts_list
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.reports.hosts import fetch_hosts_listing
 
 
 @click.command()
 @cluster_option
-@output_options
-def hosts(name: str | None, output: Output) -> None:
+@add_output_options
+def hosts(name: str | None, output: OutputOptions) -> None:
     """Show the hosts of a running cluster: their state, since when, how many members serve, and the coordinator.
 
     A host is `here` (this host), `joined`, `awaited` or `lost`. An awaited host has been silent since this host started
@@ -21,4 +21,4 @@ def hosts(name: str | None, output: Output) -> None:
 
     Example: quaestor hosts -w
     """
-    output.show(lambda: hosts_list(running_cluster(name)))
+    output.show(lambda: fetch_hosts_listing(find_running_cluster(name)))

@@ -8,10 +8,15 @@ from pathlib import Path
 import click
 
 from quaestor_actors.cli.commands.check import check
-from quaestor_actors.cli.new_configuration import directory_option, force_option, new_file_in, option_for
+from quaestor_actors.cli.new_configuration import (
+    choose_new_config_path,
+    directory_option,
+    force_option,
+    format_config_option,
+)
 from quaestor_actors.errors import OperationError
 
-KINDS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker-compose")
+SOURCE_TOOLS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker-compose")
 
 
 @click.command("import")
@@ -19,9 +24,9 @@ KINDS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker
 @click.option(
     "--from",
     "kind",
-    type=click.Choice(KINDS, case_sensitive=False),
+    type=click.Choice(SOURCE_TOOLS, case_sensitive=False),
     metavar="TOOL",
-    help=f"{', '.join(KINDS)}. Default: detected from the files' names and contents.",
+    help=f"{', '.join(SOURCE_TOOLS)}. Default: detected from the files' names and contents.",
 )
 @click.option("--name", metavar="NAME", help="Name of the cluster. Default: the name of the project or its directory.")
 @click.option("--env", "profile", default="", metavar="NAME", help="For pm2: add the variables of env_NAME.")
@@ -37,38 +42,41 @@ def import_(
 
     Example: quaestor import /etc/supervisor/supervisord.conf -c /etc/quaestor
     """
-    # Only this verb needs these packages, and only when it runs.
-    from quaestor_actors.config.keys.value_rules import name_problem
-    from quaestor_actors.importing.agents import plain_name
-    from quaestor_actors.importing.kinds import imported
-    from quaestor_actors.importing.notes import report
-    from quaestor_actors.importing.writing import configuration_text
+    # Only this command needs these packages, and only when it runs.
+    from quaestor_actors.config.keys.value_rules import find_name_error
+    from quaestor_actors.importing.agents import sanitize_name
+    from quaestor_actors.importing.kinds import import_configuration
+    from quaestor_actors.importing.warning_report import format_warning_report
+    from quaestor_actors.importing.writing import render_configuration
 
-    if name is not None and (problem := name_problem(name)):
+    if name is not None and (problem := find_name_error(name)):
         raise click.BadParameter(problem, param_hint="--name")
-    file = new_file_in(directory, force=force)
-    folder = file.parent
-    found = imported(files, kind=kind, profile=profile)
-    name = name or plain_name(found.name) or "cluster"
+    file = choose_new_config_path(directory, force=force)
+    absolute_directory = file.parent
+    found = import_configuration(files, kind=kind, profile=profile)
+    name = name or sanitize_name(found.name) or "cluster"
     is_private = not found.sources.are_public
-    _write(file, configuration_text(found, name=name, folder=folder), is_private=is_private)
-    counts = f"{_counted(len(found.agents), 'agent')} from {_counted(found.programs, 'program')} of {found.kind}"
+    _write_atomically(file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private)
+    counts = (
+        f"{_format_count(len(found.agents), 'agent')} from {_format_count(found.program_count, 'program')} of "
+        f"{found.tool}"
+    )
     privacy = "; only you may read it, because not everybody may read its sources" if is_private else ""
     click.echo(f"wrote {directory / file.name}: {counts}{privacy}")
-    if lines := list(report(found)):
+    if lines := list(format_warning_report(found)):
         click.echo("\n".join(["", "Left out, or different here (the file has the same notes):", *lines, ""]))
-    where = option_for(directory)
+    where = format_config_option(directory)
     click.echo(f"quaestor check{where}:")
     click.get_current_context().invoke(check, config_directory=directory, host=None)
-    click.echo(f"next: stop the programs in {found.kind}; then `quaestor cluster{where}` runs them", err=True)
+    click.echo(f"next: stop the programs in {found.tool}; then `quaestor cluster{where}` runs them", err=True)
 
 
-def _counted(number: int, noun: str) -> str:
+def _format_count(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _write(file: Path, text: str, *, is_private: bool) -> None:
-    """Put the whole file in its place at once: a running cluster may watch it."""
+def _write_atomically(file: Path, text: str, *, is_private: bool) -> None:
+    """Write the file atomically, because a running cluster may watch it."""
     new = file.with_name(f".{file.name}.{os.getpid()}")
     try:
         file.parent.mkdir(parents=True, exist_ok=True)

@@ -15,35 +15,40 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.new_configuration import directory_option, force_option, new_file_in, option_for
+from quaestor_actors.cli.new_configuration import (
+    choose_new_config_path,
+    directory_option,
+    force_option,
+    format_config_option,
+)
 from quaestor_actors.core.agent.known_programs import recognise_command
-from quaestor_actors.core.changes.scaling import MOST_MEMBERS
-from quaestor_actors.core.placeholders import PORT
+from quaestor_actors.core.changes.scaling import MAX_MEMBERS
+from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, WORKER
 from quaestor_actors.errors import OperationError
-from quaestor_actors.operations.views.starter import Starter, starter_text
-from quaestor_actors.util.directory_names import current_folder
+from quaestor_actors.operations.views.starter import StarterConfig, render_starter_config
+from quaestor_actors.util.directory_names import find_current_directory
 
-EXAMPLE = f"quaestor init --service Greeter -- python server.py {PORT}"
+EXAMPLE = f"quaestor init --service Greeter -- python server.py {PORT_PLACEHOLDER}"
 
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
 
-_RUNNERS = re.compile(
+_RUNNER_WORDS = re.compile(
     r"(?:python|pypy|node|deno|bun|ruby|perl|php|java|go|dotnet|bash|sh|env|uv|uvx|poetry|pipenv|npm|npx|yarn|pnpm|run|"
     r"start|exec|uvicorn|hypercorn|gunicorn|granian|daphne|flask)[\d.]*"
 )
-"""Words before the name of the program that they run."""
+"""The pattern of interpreters and launchers: words that stand before the name of the program that they run."""
 
 _SCRIPT = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
 _VERSION = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
-_SAYS_NOTHING = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
+_GENERIC_MODULE_NAMES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
 """Names of modules that say less than the name of their package."""
 
-_FOR_CONFIGURATION = frozenset({"conf", "config", "etc", "quaestor"})
-"""Names of folders that say less than the name of the folder above."""
+_GENERIC_DIRECTORY_NAMES = frozenset({"conf", "config", "etc", "quaestor"})
+"""Names of directories that say less than the name of the directory above."""
 
 
-class _CommandLast(click.Command):
+class _TrailingCommand(click.Command):
     """A command whose last argument is another command, with options of its own."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -57,7 +62,7 @@ class _CommandLast(click.Command):
         return rest
 
 
-@click.command(cls=_CommandLast, context_settings={"allow_interspersed_args": False})
+@click.command(cls=_TrailingCommand, context_settings={"allow_interspersed_args": False})
 @click.option(
     "--service",
     "services",
@@ -66,7 +71,7 @@ class _CommandLast(click.Command):
     help="A gRPC service of the program to check and balance. Can be repeated.",
 )
 @click.option(
-    "--count", type=click.IntRange(1, MOST_MEMBERS), default=1, show_default=True, help="Number of members to run."
+    "--count", type=click.IntRange(1, MAX_MEMBERS), default=1, show_default=True, help="Number of members to run."
 )
 @directory_option
 @force_option
@@ -79,58 +84,58 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
 
     Example: quaestor init --service Greeter --count 3 -- python server.py {Port}
     """
-    # Only this verb needs the package of the configuration, and only when it runs.
+    # Only this command needs the package of the configuration, and only when it runs.
     from quaestor_actors.config import LOAD_BALANCER_FILE
-    from quaestor_actors.config.locate import spellings
+    from quaestor_actors.config.locate import find_name_variants
 
-    file = new_file_in(directory, force=force)
-    folder = file.parent
-    balancer_files = spellings(folder, LOAD_BALANCER_FILE)
-    starter = starter_of(
+    file = choose_new_config_path(directory, force=force)
+    absolute_directory = file.parent
+    balancer_files = find_name_variants(absolute_directory, LOAD_BALANCER_FILE)
+    starter = build_starter(
         command,
         services=services,
         count=count,
-        folder=folder,
+        directory=absolute_directory,
         environ=os.environ,
         balancer_file=balancer_files[0].name if balancer_files else "",
     )
-    is_new = not folder.exists()
+    is_new = not absolute_directory.exists()
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        file.write_text(starter_text(starter), encoding="utf-8")
+        absolute_directory.mkdir(parents=True, exist_ok=True)
+        file.write_text(render_starter_config(starter), encoding="utf-8")
     except OSError as error:
         raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
     click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
-    where = option_for(directory)
+    where = format_config_option(directory)
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
 
 
-def starter_of(
+def build_starter(
     command: tuple[str, ...],
     *,
     services: tuple[str, ...],
     count: int,
-    folder: Path,
+    directory: Path,
     environ: Mapping[str, str],
     balancer_file: str = "",
-) -> Starter:
+) -> StarterConfig:
     """Return the configuration for a command.
 
     Args:
         command: variables, the program and its arguments, as a shell has split them.
         services: the gRPC services of the program.
         count: how many processes run.
-        folder: the absolute path of the folder of the configuration.
+        directory: the absolute path of the directory of the configuration.
         environ: the environment, with the PATH in which the program is looked up.
         balancer_file: the name of a file that sets up the balancer already; empty: there is none.
 
     Raises:
         click.UsageError: `quaestor check` would refuse the configuration, or clients would not find the services.
     """
-    for text in (*command, *services, str(folder)):
-        if (shown := text.encode(errors="backslashreplace")) != text.encode(errors="replace"):
-            raise click.UsageError(f"{shown.decode()} is not in UTF-8")
-    here = current_folder()
+    for text in (*command, *services, str(directory)):
+        if (escaped := text.encode(errors="backslashreplace")) != text.encode(errors="replace"):
+            raise click.UsageError(f"{escaped.decode()} is not in UTF-8")
+    here = find_current_directory()
     if len(command) == 1 and not (here / command[0]).exists():
         # The whole command in one pair of quotes.
         with contextlib.suppress(ValueError):
@@ -139,32 +144,32 @@ def starter_of(
     words = command[len(assignments) :]
     if not words:
         raise click.UsageError(f"name the command that runs your service, as in: {EXAMPLE}")
-    starter = Starter(
-        cluster=_cluster_name(folder),
-        agent=_agent_name(words, services),
-        program=_program(words[0], folder=folder, here=here, environ=environ),
+    starter = StarterConfig(
+        cluster=_derive_cluster_name(directory),
+        agent=_derive_agent_name(words, services),
+        program=_resolve_program(words[0], directory=directory, here=here, environ=environ),
         arguments=words[1:],
         variables=tuple((found[1], found[2]) for found in assignments),
-        working_directory=_seen_from(folder, here, here=here),
+        working_directory=_make_relative(directory, here, here=here),
         services=tuple(dict.fromkeys(services)),
         count=count,
         balancer_file=balancer_file,
         known_program=recognise_command(words),
     )
-    _check(starter)
+    _validate_starter(starter)
     return starter
 
 
-def _check(starter: Starter) -> None:
+def _validate_starter(starter: StarterConfig) -> None:
     """Refuse what the configuration would refuse, in the words of the command line."""
-    # As in `init`.
+    # Imported late for the same reason as in `init`.
     from pydantic import TypeAdapter, ValidationError
 
     from quaestor_actors.config.keys.value_rules import Arguments, FileName, ServiceName
-    from quaestor_actors.config.keys.variables import variable_in
+    from quaestor_actors.config.keys.variables import find_variable_placeholder
 
     for word in (starter.program, *starter.arguments, *dict(starter.variables).values(), *starter.services):
-        if (found := variable_in(word)) is not None:
+        if (found := find_variable_placeholder(word)) is not None:
             raise click.UsageError(f"{found} would not reach the program as it is; write it into the new file yourself")
     texts: list[tuple[Any, str]] = [
         (FileName, starter.program),
@@ -178,22 +183,24 @@ def _check(starter: Starter) -> None:
         except ValidationError as error:
             raise click.UsageError(error.errors()[0]["msg"]) from error
     if not starter.has_port and any(re.search(r"(?:^|[=:])\{?Port\}?$", argument) for argument in starter.arguments):
-        # Some shells take them off.
-        raise click.UsageError(f"{PORT} needs both braces; put it in quotes: '{PORT}'")
+        # Some shells remove the braces.
+        raise click.UsageError(f"{PORT_PLACEHOLDER} needs both braces; put it in quotes: '{PORT_PLACEHOLDER}'")
     if starter.services and not starter.has_port:
         raise click.UsageError(
-            f"write {PORT} where the program takes its port, as in `python server.py {PORT}` or "
-            f"`PORT={PORT} node server.js`: without it the cluster does not know where {starter.services[0]} is"
+            f"write {PORT_PLACEHOLDER} where the program takes its port, "
+            f"as in `python server.py {PORT_PLACEHOLDER}` or "
+            f"`PORT={PORT_PLACEHOLDER} node server.js`: without it the cluster does not know where "
+            f"{starter.services[0]} is"
         )
 
 
-def _program(word: str, *, folder: Path, here: Path, environ: Mapping[str, str]) -> str:
+def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping[str, str]) -> str:
     """Return the program as the configuration names it."""
-    # As in `init`.
+    # Imported late for the same reason as in `init`.
     from quaestor_actors.config.checks.process import ExecutableNotFoundError, ExecutableNotUsableError, find_executable
 
     try:
-        found = find_executable(word, folders=[here], links={}, search_path=environ.get("PATH", os.defpath))
+        found = find_executable(word, directories=[here], links={}, search_path=environ.get("PATH", os.defpath))
     except ExecutableNotFoundError as error:
         where = "" if os.sep in word else ", nor in PATH"
         # Debian has no `python`.
@@ -202,46 +209,48 @@ def _program(word: str, *, folder: Path, here: Path, environ: Mapping[str, str])
     except ExecutableNotUsableError as error:
         raise click.UsageError(str(error)) from error
     environment = environ.get("VIRTUAL_ENV", "")
-    # Without its folder, a program of a virtual environment is found only where that is active.
+    # Without its directory, a program of a virtual environment is found only where that is active.
     is_of_environment = bool(environment) and PurePath(found).is_relative_to(environment)
     if os.path.isabs(word) or not (os.sep in word or PurePath(found).parent == here or is_of_environment):  # noqa: PTH117
         return word
-    return _seen_from(folder, Path(found), here=here)
+    return _make_relative(directory, Path(found), here=here)
 
 
-def _seen_from(folder: Path, path: Path, *, here: Path) -> str:
-    """Return a path relative to the folder of the configuration, if both are in the current folder; else as it is."""
-    are_here = path.is_relative_to(here) and folder.is_relative_to(here)
-    return os.path.relpath(path, folder) if are_here else str(path)
+def _make_relative(directory: Path, path: Path, *, here: Path) -> str:
+    """Return a path relative to the configuration's directory, if both are in the current directory; else as it is."""
+    are_here = path.is_relative_to(here) and directory.is_relative_to(here)
+    return os.path.relpath(path, directory) if are_here else str(path)
 
 
-def _cluster_name(folder: Path) -> str:
-    """Return the name of a cluster after the folder of its configuration: `shop` for `/srv/shop/conf`."""
-    is_named = folder.name.lower() not in _FOR_CONFIGURATION
-    return _name(folder.name if is_named else folder.parent.name) or "cluster"
+def _derive_cluster_name(directory: Path) -> str:
+    """Return the name of a cluster after the directory of its configuration: `shop` for `/srv/shop/conf`."""
+    is_named = directory.name.lower() not in _GENERIC_DIRECTORY_NAMES
+    return _sanitize_name(directory.name if is_named else directory.parent.name) or "cluster"
 
 
-def _agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
+def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
     """Return a name for an agent: after its service, else after the program, `Server` for `python3 -u server.py`."""
     if services:
-        name = _name(services[0].rpartition(".")[2])
+        name = _sanitize_name(services[0].rpartition(".")[2])
     else:
-        names = [word for word in words if not word.startswith("-") and PORT not in word]
-        own = next((name for name in names if not _RUNNERS.fullmatch(PurePath(name).name)), names[0] if names else "")
-        name = _name(_program_name(own))
+        names = [word for word in words if not word.startswith("-") and PORT_PLACEHOLDER not in word]
+        own = next(
+            (name for name in names if not _RUNNER_WORDS.fullmatch(PurePath(name).name)), names[0] if names else ""
+        )
+        name = _sanitize_name(_extract_program_name(own))
     name = name[:1].upper() + name[1:]
     is_taken = name.lower() in {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()}
     return WORKER if is_taken or not name else name
 
 
-def _program_name(word: str) -> str:
+def _extract_program_name(word: str) -> str:
     """Return the name in a word: `server` of `bin/server.py`, `shop` of `shop.main:app` and of `shop-1.0.jar`."""
     name = PurePath(word.partition(":")[0]).name
     if script := _SCRIPT.fullmatch(name):
         return _VERSION.sub("", script[1])
-    return next((part for part in reversed(name.split(".")) if part.lower() not in _SAYS_NOTHING), name)
+    return next((part for part in reversed(name.split(".")) if part.lower() not in _GENERIC_MODULE_NAMES), name)
 
 
-def _name(text: str) -> str:
+def _sanitize_name(text: str) -> str:
     """Return a text as a name that the configuration accepts, and that needs no quotes in a shell."""
     return re.sub(r"[^\w.-]+", "-", unicodedata.normalize("NFC", text)).strip(".-_")[:60]

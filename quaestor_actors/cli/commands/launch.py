@@ -17,7 +17,7 @@ import click
 
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.machine.kernel import require_system_calls
-from quaestor_actors.adapters.output.own_output import without_blocking
+from quaestor_actors.adapters.output.own_output import wrap_nonblocking
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
@@ -25,16 +25,26 @@ from quaestor_actors.daemon.launcher.console import (
     LOG_FORMAT_VARIABLE,
     LOGGER,
     Console,
+    ConsoleLine,
     LogFormat,
-    News,
-    console_of,
-    take_over_stderr,
+    create_console,
+    log_errors_as_json,
 )
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.operations.exit_codes import exit_code
-from quaestor_actors.operations.queries.configuration import Reader, Reading, read_cluster, read_load_balancer
+from quaestor_actors.operations.exit_codes import choose_exit_code
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    ConfigurationReading,
+    read_cluster,
+    read_load_balancer,
+)
 from quaestor_actors.util import bounded, paths, running_code
-from quaestor_actors.util.directory_names import current_folder, followed, remember_current_folder, stable_name
+from quaestor_actors.util.directory_names import (
+    build_stable_path,
+    find_current_directory,
+    remember_current_directory,
+    substitute_link_targets,
+)
 
 log_format_option = click.option(
     "--log-format",
@@ -56,84 +66,95 @@ detach_option = click.option(
 )
 
 
-def _launch(read: Callable[..., Reading], directory: Path | None, log_format: LogFormat, *, detach: bool) -> int:
-    console = console_of(log_format, without_blocking(sys.stderr))
+def _launch_and_report_errors(
+    read: Callable[..., ConfigurationReading], directory: Path | None, log_format: LogFormat, *, detach: bool
+) -> int:
+    console = create_console(log_format, wrap_nonblocking(sys.stderr))
     if log_format is not LogFormat.CONSOLE:
-        take_over_stderr(sys.stderr)
-    # It asks for the files to be read again, and waits until the launcher takes signals.
+        log_errors_as_json(sys.stderr)
+    # SIGHUP asks for the files to be read again. It stays blocked until the launcher handles signals.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, () if detach else {signal.SIGHUP})
     try:
-        return _run(read, directory, console, log_format, detach=detach)
+        return _run_launcher(read, directory, console, log_format, detach=detach)
     except QuaestorError as error:
         if log_format is LogFormat.CONSOLE:
             raise
-        console(News(text=str(error), level=logging.ERROR))
-        return exit_code(error)
+        console(ConsoleLine(text=str(error), level=logging.ERROR))
+        return choose_exit_code(error)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
-def _run(
-    read: Callable[..., Reading], directory: Path | None, console: Console, log_format: LogFormat, *, detach: bool
+def _run_launcher(
+    read: Callable[..., ConfigurationReading],
+    directory: Path | None,
+    console: Console,
+    log_format: LogFormat,
+    *,
+    detach: bool,
 ) -> int:
     require_system_calls()
-    # The garbage collector would look at hundreds of new modules again and again, in this process and in the reader.
+    # The garbage collector would scan hundreds of new modules again and again, in this process and in the reader.
     gc.disable()
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.
-    reader = Reader(partial(read, is_tolerant=True), directory)
+    reader = ConfigurationReader(partial(read, is_tolerant=True), directory)
     # These imports take about as long as the reading, which uses another core.
-    from quaestor_actors.adapters.machine.file_writers import FileWriters
+    from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
     from quaestor_actors.cli.launcher import run_cluster
-    from quaestor_actors.cli.starting import Launch
-    from quaestor_actors.daemon.launcher.configuration_source import Source
+    from quaestor_actors.cli.start_configuration import LaunchCommand
+    from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 
-    running_code.keep()
+    running_code.keep_package_copy()
     gc.enable()
-    launch = Launch(
-        read=read,
+    launch = LaunchCommand(
+        read_configuration=read,
         directory=directory,
         is_balancer=read is read_load_balancer,
-        writers=FileWriters(),
+        writers=FileWriteDetector(),
         warn=lambda text: _print_remarks((f"{LOGGER}: {text}",), console),
     )
-    start = launch.choose_start(reader)
+    start = launch.choose_start_configuration(reader)
     reading = start.reading
     _print_remarks(reading.remarks, console)
     if start.refusal:
         launch.warn(f"running {reading.spec.name} from its history, because the files cannot be used:\n{start.refusal}")
     else:
-        file = f"{reading.files[0]}{_sample(reading, directory)}"
-        console(News(text=f"{LOGGER}: running {reading.spec.name} from {file}"))
-    # Later readings use the folder by its name, not by where its links lead today: that may become the next release.
-    place = stable_name(reading.files[0].parent)
-    here = _launched_in(place)
-    if systemd.has_started(os.getpid(), os.environ) and here == Path(os.sep) and not paths.is_folder(place):
+        file = f"{reading.watched_files[0]}{_describe_sample_use(reading, directory)}"
+        console(ConsoleLine(text=f"{LOGGER}: running {reading.spec.name} from {file}"))
+    # Later readings use the directory by its name, not by where its links lead today: that may become the next release.
+    place = build_stable_path(reading.watched_files[0].parent)
+    here = _find_launch_directory(place)
+    if (
+        systemd.is_started_by_systemd(os.getpid(), os.environ)
+        and here == Path(os.sep)
+        and not paths.is_directory(place)
+    ):
         # The unit's WorkingDirectory is a link that leads nowhere. The release in force may still be there.
-        here, release = place, followed(str(place), reading.configuration.links)
+        here, release = place, substitute_link_targets(str(place), reading.configuration.links)
         with contextlib.suppress(OSError):
-            bounded.write(release, os.chdir, release)
+            bounded.write_with_timeout(release, os.chdir, release)
     # Members without a workingDirectory start here.
-    remember_current_folder(here)
+    remember_current_directory(here)
 
-    def read_again(directory: Path | None, former: Configuration | None) -> Reading:
+    def read_again(directory: Path | None, previous: Configuration | None) -> ConfigurationReading:
         # A process group of its own: cancelling the reader also ends the processes that it has started.
         os.setpgid(0, 0)
-        # If the folder has gone, a configuration that needs no files there is still valid.
+        # If the directory has gone, a configuration that needs no files there is still valid.
         with contextlib.suppress(OSError):
-            bounded.write(here, os.chdir, here)
+            bounded.write_with_timeout(here, os.chdir, here)
             os.environ["PWD"] = str(here)
-        if former is None:
+        if previous is None:
             return read(directory)
         # Programs may be missing only for files that were in force before.
-        return read(directory, former=former, is_tolerant=bool(former.digest))
+        return read(directory, previous=previous, is_tolerant=bool(previous.digest))
 
-    def begin_reading(former: Configuration | None) -> _Rereading:
-        return _Rereading(Reader(partial(read_again, former=former), place), console)
+    def begin_reading(previous: Configuration | None) -> _ReloadReader:
+        return _ReloadReader(ConfigurationReader(partial(read_again, previous=previous), place), console)
 
-    source = Source(
-        files=tuple(place / file.name for file in reading.files),
+    source = ConfigurationSource(
+        files=tuple(place / file.name for file in reading.watched_files),
         begin_reading=begin_reading,
-        watched=reading.configuration.watched,
+        watched_patterns=reading.configuration.watched,
         read_at_ns=reader.began_at_ns,
         writers=launch.writers,
         refusal=start.refusal,
@@ -141,48 +162,48 @@ def _run(
     spec = replace(reading.spec, origin=reading.configuration)
     if not detach:
         return run_cluster(spec, console=console, source=source)
-    from quaestor_actors.cli.commands.detach import log_of, open_log_stream, run_in_background
+    from quaestor_actors.cli.commands.detach import get_launcher_log_path, open_log_stream, run_in_background
 
     # The readers' remarks go to the log, too.
-    console = console_of(log_format, open_log_stream(log_of(spec.name)))
+    console = create_console(log_format, open_log_stream(get_launcher_log_path(spec.name)))
     return run_in_background(spec, lambda ready: run_cluster(spec, console=console, source=source, ready=ready))
 
 
-def _sample(reading: Reading, directory: Path | None) -> str:
-    """Return the reason if the sample runs, which comes with the project; else nothing."""
-    here = current_folder()
-    if directory is not None or reading.files[0].parent.resolve() == here.resolve():
+def _describe_sample_use(reading: ConfigurationReading, directory: Path | None) -> str:
+    """Return the text that explains why the project's sample runs; empty if it does not."""
+    here = find_current_directory()
+    if directory is not None or reading.watched_files[0].parent.resolve() == here.resolve():
         return ""
     return f", the sample: there is no configuration in {here}; `quaestor init` writes one"
 
 
-def _launched_in(place: Path) -> Path:
-    """Return the current folder, by the name of the configuration's folder if it is the same one.
+def _find_launch_directory(place: Path) -> Path:
+    """Return the current directory, by the name of the configuration's directory if it is the same one.
 
     That name may be a link that will lead to the next release.
     """
-    here = current_folder()
-    # A service manager changes the folder, but does not set PWD, which would have the name.
+    here = find_current_directory()
+    # A service manager changes the directory, but does not set PWD, which would have the name.
     return place if here == here.resolve() == place.resolve() else here
 
 
-class _Rereading:
+class _ReloadReader:
     """A reader for a running cluster: it prints the remarks, and returns only the specification."""
 
-    def __init__(self, reader: Reader, console: Console) -> None:
+    def __init__(self, reader: ConfigurationReader, console: Console) -> None:
         self._reader = reader
         self._console = console
         self.fileno, self.cancel = reader.fileno, reader.cancel
 
-    def result(self) -> ClusterSpec:
-        reading = self._reader.result()
+    def wait_for_result(self) -> ClusterSpec:
+        reading = self._reader.wait_for_result()
         _print_remarks(reading.remarks, self._console)
         return replace(reading.spec, origin=reading.configuration)
 
 
 def _print_remarks(remarks: tuple[str, ...], console: Console) -> None:
     for remark in remarks:
-        console(News(text=remark, level=logging.WARNING))
+        console(ConsoleLine(text=remark, level=logging.WARNING))
 
 
 @click.command
@@ -205,7 +226,7 @@ def cluster(config_directory: Path | None, host: str | None, detach: bool, log_f
     # Secrets are removed from the environment of this process; later readings still check whether they are set.
     environ = dict(os.environ)
     read = partial(read_cluster, host=host, environ=environ)
-    return _launch(read, config_directory, LogFormat(log_format), detach=detach)
+    return _launch_and_report_errors(read, config_directory, LogFormat(log_format), detach=detach)
 
 
 @click.command("load-balancer")
@@ -219,4 +240,4 @@ def load_balancer(config_directory: Path | None, detach: bool, log_format: str) 
 
     Example: quaestor load-balancer -c conf
     """
-    return _launch(read_load_balancer, config_directory, LogFormat(log_format), detach=detach)
+    return _launch_and_report_errors(read_load_balancer, config_directory, LogFormat(log_format), detach=detach)

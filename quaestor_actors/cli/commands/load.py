@@ -8,12 +8,12 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.server_options import address_of, server_options
-from quaestor_actors.cli.terminal.output_options import Output, output_options
-from quaestor_actors.core.balancing.load import LoadReport, load_report_from_wire
+from quaestor_actors.cli.server_options import add_server_options, normalize_address
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
+from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.server_access import Access
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, Tier
+from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
 
 GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
 TICKS_PER_MICROSECOND = 10
@@ -22,7 +22,7 @@ _LAST_TICK = (datetime.max.replace(tzinfo=UTC) - _FIRST_TICK) // timedelta(micro
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Load:
+class ServiceLoadRow:
     """The load of a service, by the report of its server."""
 
     address: str
@@ -46,36 +46,44 @@ class Load:
         return (_FIRST_TICK + timedelta(microseconds=ticks // TICKS_PER_MICROSECOND)).isoformat(timespec="milliseconds")
 
 
-def _decimal(value: float | None) -> str:
+def _format_decimal(value: float | None) -> str:
     return "-" if value is None else f"{value:.2f}"
 
 
-def _percent(value: float | None) -> str:
+def _format_percent(value: float | None) -> str:
     return "-" if value is None else f"{value:.0f}%"
 
 
-_COLUMNS: tuple[Column[Load], ...] = (
+_COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
     Column(title="SERVICE", text=lambda one: one.service),
-    Column(title="ADDRESS", text=lambda one: one.address, tier=Tier.CONDENSED),
-    Column(title="SCOPE", text=lambda one: one.scope or "-", exact=lambda one: one.scope, tier=Tier.WIDE),
-    Column(title="LOAD", text=lambda one: _decimal(one.load)),
+    Column(title="ADDRESS", text=lambda one: one.address, tier=TableTier.CONDENSED),
+    Column(title="SCOPE", text=lambda one: one.scope or "-", exact_text=lambda one: one.scope, tier=TableTier.WIDE),
+    Column(title="LOAD", text=lambda one: _format_decimal(one.load)),
     Column(title="REQUESTS", text=lambda one: str(one.report.current_requests)),
     Column(title="CAPACITY", text=lambda one: str(one.report.request_capacity)),
-    Column(title="RATE", text=lambda one: _decimal(one.report.known_load_rate), tier=Tier.FULL),
-    Column(title="HOST-CPU", text=lambda one: _percent(100 * one.report.server_utilization), tier=Tier.CONDENSED),
-    Column(title="HOST-MEMORY", text=lambda one: _percent(one.report.server_memory_usage_percent), tier=Tier.CONDENSED),
-    Column(title="CHANGED", text=lambda one: one.changed_at or "-", tier=Tier.WIDE),
+    Column(title="RATE", text=lambda one: _format_decimal(one.report.known_load_rate), tier=TableTier.FULL),
+    Column(
+        title="HOST-CPU",
+        text=lambda one: _format_percent(100 * one.report.server_utilization),
+        tier=TableTier.CONDENSED,
+    ),
+    Column(
+        title="HOST-MEMORY",
+        text=lambda one: _format_percent(one.report.server_memory_usage_percent),
+        tier=TableTier.CONDENSED,
+    ),
+    Column(title="CHANGED", text=lambda one: one.changed_at or "-", tier=TableTier.WIDE),
 )
 
 
-def load_listing(load: Load) -> ShownList[Load]:
-    """Return a load as a list of one."""
-    return ShownList(
-        columns=_COLUMNS, rows=(load,), document={"schemaVersion": SCHEMA_VERSION, "loads": [_fields(load)]}
+def build_load_listing(load: ServiceLoadRow) -> OutputListing[ServiceLoadRow]:
+    """Return a listing with one row for the load."""
+    return OutputListing(
+        columns=_COLUMNS, rows=(load,), document={"schemaVersion": SCHEMA_VERSION, "loads": [_to_document(load)]}
     )
 
 
-def _fields(load: Load) -> dict[str, Any]:
+def _to_document(load: ServiceLoadRow) -> dict[str, Any]:
     report = load.report
     return {
         "address": load.address,
@@ -93,12 +101,12 @@ def _fields(load: Load) -> dict[str, Any]:
 
 
 @click.command
-@click.argument("address", callback=address_of, metavar="ADDRESS")
+@click.argument("address", callback=normalize_address, metavar="ADDRESS")
 @click.argument("service")
 @click.option("--scope", default="", metavar="NAME", help="Scope of the service. Default: none.")
-@server_options
-@output_options
-def load(address: str, service: str, scope: str, access: Access, output: Output) -> None:
+@add_server_options
+@add_output_options
+def load(address: str, service: str, scope: str, access: ConnectionOptions, output: OutputOptions) -> None:
     """Ask the server at ADDRESS (HOST:PORT) how busy SERVICE is.
 
     The balancer ranks services by LOAD. LOAD is the rate that the service reports. If it reports none, LOAD is its
@@ -106,21 +114,21 @@ def load(address: str, service: str, scope: str, access: Access, output: Output)
 
     Example: quaestor load localhost:5161 Worker
     """
-    output.show(lambda: load_listing(ask_load(address, service, scope, access)))
+    output.show(lambda: build_load_listing(fetch_load(address, service, scope, access)))
 
 
-def ask_load(address: str, service: str, scope: str, access: Access) -> Load:
+def fetch_load(address: str, service: str, scope: str, access: ConnectionOptions) -> ServiceLoadRow:
     """Return the load of a service, as its server reports it.
 
     Raises:
         ConflictError: the server does not report the load of this service.
         OperationError: the server does not answer, or reports no loads.
     """
-    with access.channel(address) as channel:
-        # After the channel, which sets gRPC's environment variables.
+    with access.open_channel(address) as channel:
+        # This import comes after the channel is opened, which sets gRPC's environment variables.
         import grpc
 
-        from quaestor_actors.operations.queries.grpc_failure import failure
+        from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error
         from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 
         request = load_reporting_pb2.LoadReportRequest(scope=scope, service_name=service)
@@ -133,13 +141,15 @@ def ask_load(address: str, service: str, scope: str, access: Access) -> Load:
                 raise ConflictError(
                     f'the server at {address} does not report the load of the service "{service}"; is its name right?'
                 ) from error
-            raise OperationError(failure(error, address=address, access=access, service=GRPC_SERVICE)) from error
-    return Load(address=address, service=service, scope=scope, report=_report(response))
+            raise OperationError(
+                explain_rpc_error(error, address=address, access=access, service=GRPC_SERVICE)
+            ) from error
+    return ServiceLoadRow(address=address, service=service, scope=scope, report=_parse_load_report(response))
 
 
-def _report(response: Any) -> LoadReport:
+def _parse_load_report(response: Any) -> LoadReport:
     stats = response.server_stats
-    return load_report_from_wire(
+    return parse_load_report(
         timestamp_ticks=response.timestamp_ticks,
         known_load_rate=response.known_load_rate,
         request_capacity=stats.request_capacity,

@@ -9,34 +9,34 @@ from collections.abc import Iterable
 
 import click
 
-from quaestor_actors.cli.options import cluster_option, period_options
-from quaestor_actors.cli.shell_completion import selector_names
-from quaestor_actors.cli.terminal.screen import ColourChoice, screen_of
+from quaestor_actors.cli.options import add_period_options, cluster_option
+from quaestor_actors.cli.shell_completion import complete_selectors
+from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.host_records import HostRecords
 from quaestor_actors.operations.queries.output_of_hosts import (
-    FEW_LINES,
-    LINES,
-    Lines,
-    OutputOfHosts,
-    documents,
-    usual_count,
+    DEFAULT_LINE_COUNT,
+    UNSELECTED_LINE_COUNT,
+    ClusterOutputReader,
+    OutputLines,
+    choose_default_line_count,
+    encode_json_lines,
 )
 from quaestor_actors.operations.queries.records import (
-    choice_among,
-    log_directory_of,
-    records_of,
+    describe_cluster_choice,
+    find_log_directory,
+    open_host_records_by_name,
 )
-from quaestor_actors.operations.remarks import remark
-from quaestor_actors.operations.views.text import NOTHING, clock_time, moment, shown_in_terminal
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.views.text import NO_VALUE, format_clock_time, format_timestamp, sanitize_for_terminal
 
-_AT_ONCE = 65536
-"""Bytes. One write for each line would take most of the time."""
+_WRITE_BUFFER_BYTES = 65536
+"""The number of bytes collected for one write. A write for each line would take most of the time."""
 
 
 @click.command()
-@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=selector_names)
+@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_selectors)
 @click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new lines until Ctrl+C.")
 @click.option(
     "-n",
@@ -45,11 +45,11 @@ _AT_ONCE = 65536
     "count",
     type=click.IntRange(min=0),
     metavar="N",
-    help=f"Show only the last N lines of each member. Default: {LINES}, or {FEW_LINES} without SELECTOR, "
-    "or all with --since or --until.",
+    help=f"Show only the last N lines of each member. Default: {DEFAULT_LINE_COUNT}, "
+    f"or {UNSELECTED_LINE_COUNT} without SELECTOR, or all with --since or --until.",
 )
 @click.option("--all", "is_all", is_flag=True, help="Show all stored lines.")
-@period_options
+@add_period_options
 @click.option(
     "-t",
     "--times/--no-times",
@@ -92,66 +92,68 @@ def logs(
     if is_all:
         count = None
     elif count is None:
-        count = usual_count(selectors, period)
-    directory = log_directory_of(name)
-    if name is None and (choice := choice_among(directory)):
-        remark(choice)
+        count = choose_default_line_count(selectors, period)
+    directory = find_log_directory(name)
+    if name is None and (choice := describe_cluster_choice(directory)):
+        emit_remark(choice)
     try:
-        output = OutputOfHosts(directory, records_of(directory.name), selectors, count=count, period=period)
+        output = ClusterOutputReader(
+            directory, open_host_records_by_name(directory.name), selectors, count=count, period=period
+        )
     except NotRunningError as error:
-        remark(f"this is the output of this host alone ({error})")
-        output = OutputOfHosts(directory, HostRecords(), selectors, count=count, period=period)
-    writer = Writer(output.members, is_json=form == "json", has_times=has_times)
-    writer.write(output.newest(has_times=writer.needs_times, is_followed=is_followed))
+        emit_remark(f"this is the output of this host alone ({error})")
+        output = ClusterOutputReader(directory, HostRecords(), selectors, count=count, period=period)
+    writer = LogLineWriter(output.members, is_json=form == "json", has_times=has_times)
+    writer.write(output.read_newest(has_times=writer.needs_times, is_following=is_followed))
     while is_followed:
-        if not output.behind:
-            time.sleep(output.poll_s)
-        for lines in output.added():
+        if not output.members_with_backlog:
+            time.sleep(output.poll_interval_s)
+        for lines in output.read_new():
             writer.write([lines])
 
 
-class Writer:
+class LogLineWriter:
     """Writes lines of members to standard output, with the members' names if there are several."""
 
     def __init__(self, members: Iterable[str], *, is_json: bool = False, has_times: bool | None = None) -> None:
         """Take the names of all members, and the form of the lines; `has_times` None: as standard output needs it."""
         names = list(members)
-        self._width = max(map(len, names)) if len(names) > 1 else 0
-        self._is_for_terminal = screen_of(sys.stdout, ColourChoice.AUTO, os.environ).is_terminal
+        self._name_width = max(map(len, names)) if len(names) > 1 else 0
+        self._is_for_terminal = inspect_screen(sys.stdout, ColourChoice.AUTO, os.environ).is_terminal
         self._is_json = is_json
         self._has_times = self._is_for_terminal if has_times is None else has_times
-        self.needs_times = is_json or self._has_times or self._width > 0
+        self.needs_times = is_json or self._has_times or self._name_width > 0
         """Whether the lines need their times, or their order."""
 
-    def write(self, found: Iterable[Lines]) -> None:
+    def write(self, found: Iterable[OutputLines]) -> None:
         """Write lines; a terminal gets them without control characters."""
         ready: list[bytes] = []
         length = 0
         for lines in found:
             if lines.texts:
-                ready.append(self._drawn(lines))
+                ready.append(self._format_lines(lines))
                 length += len(ready[-1])
-            if length > _AT_ONCE:
-                self._echo(ready)
+            if length > _WRITE_BUFFER_BYTES:
+                self._flush(ready)
                 ready, length = [], 0
         if ready:
-            self._echo(ready)
+            self._flush(ready)
 
-    def _echo(self, ready: list[bytes]) -> None:
+    def _flush(self, ready: list[bytes]) -> None:
         data = b"".join(ready)
         click.echo(data.decode() if self._is_for_terminal else data, nl=False, color=True)
 
-    def _drawn(self, lines: Lines) -> bytes:
+    def _format_lines(self, lines: OutputLines) -> bytes:
         if self._is_json:
-            return documents(lines).encode()
-        prefix = f"{lines.member:{self._width}} | " if self._width else ""
-        start = (f"{self._time(lines.at)} {prefix}" if self._has_times else prefix).encode()
+            return encode_json_lines(lines).encode()
+        prefix = f"{lines.member:{self._name_width}} | " if self._name_width else ""
+        start = (f"{self._format_time(lines.at)} {prefix}" if self._has_times else prefix).encode()
         texts = lines.texts
         if self._is_for_terminal:
-            texts = [shown_in_terminal(text.decode(errors="replace")).encode() for text in texts]
+            texts = [sanitize_for_terminal(text.decode(errors="replace")).encode() for text in texts]
         return start + (b"\n" + start).join(texts) + b"\n"
 
-    def _time(self, at: float | None) -> str:
+    def _format_time(self, at: float | None) -> str:
         if at is None:
-            return f"{NOTHING:8}" if self._is_for_terminal else NOTHING
-        return clock_time(at) if self._is_for_terminal else moment(at)
+            return f"{NO_VALUE:8}" if self._is_for_terminal else NO_VALUE
+        return format_clock_time(at) if self._is_for_terminal else format_timestamp(at)

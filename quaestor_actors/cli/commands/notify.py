@@ -1,4 +1,4 @@
-"""`quaestor notify`: who hears of incidents, what they know, and whether messages reach them."""
+"""`quaestor notify`: the receivers of incidents, what they know, and whether messages reach them."""
 
 from __future__ import annotations
 
@@ -13,62 +13,68 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.adapters.alerts.outcome import Outcome
+from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.cli.options import config_option, host_option
-from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
-from quaestor_actors.core.hosts.selector import named
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
+from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_leading
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, ShownList, Tier
-from quaestor_actors.operations.views.text import NOTHING
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    read_cluster_or_balancer,
+    read_like_launcher,
+)
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier
+from quaestor_actors.operations.views.text import NO_VALUE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotifyRow:
-    """A receiver."""
+    """The row of one receiver."""
 
     name: str
-    way: str
-    """`program`, `webhook` or `mail`."""
+    channel: str
+    """The way in which the receiver gets messages: `program`, `webhook` or `mail`."""
     incidents: tuple[str, ...]
-    """The open ones of which it knows."""
-    unsent: int
-    """How many messages wait for it."""
+    """The open incidents of which the receiver knows."""
+    unsent_count: int
+    """The number of messages that wait to be sent to the receiver."""
     problem: str
-    """Why the last try to send one of them was in vain; empty: there was none."""
-    trial: Outcome | None
-    """The outcome of a trial message; None: there was none."""
+    """The reason why the last attempt to send one of them failed; empty: none has failed."""
+    test_outcome: DeliveryOutcome | None
+    """The outcome of the test message; None: none was sent."""
 
     @property
-    def trouble(self) -> str:
-        """The problem of the trial message, or of the last one that has not arrived."""
-        return self.problem if self.trial is None else self.trial.problem or self.trial.remark
+    def problem_text(self) -> str:
+        """The problem of the test message, or of the last message that has not arrived."""
+        return self.problem if self.test_outcome is None else self.test_outcome.problem or self.test_outcome.remark
 
 
 def _has_failed(one: NotifyRow) -> bool:
-    return one.trial is not None and bool(one.trial.problem)
+    return one.test_outcome is not None and bool(one.test_outcome.problem)
 
 
 _COLUMNS: tuple[Column[NotifyRow], ...] = (
     Column(title="RECEIVER", text=lambda one: one.name),
-    Column(title="BY", text=lambda one: one.way, tier=Tier.CONDENSED),
+    Column(title="BY", text=lambda one: one.channel, tier=TableTier.CONDENSED),
     Column(
         title="TRIAL",
         text=lambda one: "failed" if _has_failed(one) else "arrived",
         colour=lambda one: Colour.RED if _has_failed(one) else Colour.GREEN,
-        is_telling=lambda one: one.trial is not None,
+        is_informative=lambda one: one.test_outcome is not None,
     ),
-    Column(title="UNSENT", text=lambda one: str(one.unsent)),
+    Column(title="UNSENT", text=lambda one: str(one.unsent_count)),
     Column(
-        title="OPEN INCIDENTS", text=lambda one: named(one.incidents) if one.incidents else NOTHING, tier=Tier.CONDENSED
+        title="OPEN INCIDENTS",
+        text=lambda one: format_member_list(one.incidents) if one.incidents else NO_VALUE,
+        tier=TableTier.CONDENSED,
     ),
     Column(
         title="PROBLEM",
-        text=lambda one: one.trouble or NOTHING,
-        takes_rest=True,
-        is_telling=lambda one: bool(one.trouble),
+        text=lambda one: one.problem_text or NO_VALUE,
+        is_flexible=True,
+        is_informative=lambda one: bool(one.problem_text),
     ),
 )
 
@@ -77,8 +83,8 @@ _COLUMNS: tuple[Column[NotifyRow], ...] = (
 @click.option("--test", "is_test", is_flag=True, help="Send a test message to each receiver.")
 @config_option
 @host_option
-@output_options_of_constants
-def notify(config_directory: Path | None, host: str | None, output: Output, *, is_test: bool) -> int:
+@add_static_output_options
+def notify(config_directory: Path | None, host: str | None, output: OutputOptions, *, is_test: bool) -> int:
     """Show the receivers of incidents: which open incidents each knows of, and how many messages are waiting.
 
     With --test, the command sends each receiver a test message. The TRIAL column shows whether it arrived. The command
@@ -86,53 +92,61 @@ def notify(config_directory: Path | None, host: str | None, output: Output, *, i
 
     Example: quaestor notify --test
     """
-    shown = output.show(lambda: _look(config_directory, host, is_test=is_test))
-    return ExitCode.FAILED if any(map(_has_failed, shown.rows)) else ExitCode.OK
+    listing = output.show(lambda: _inspect_receivers(config_directory, host, is_test=is_test))
+    return ExitCode.FAILED if any(map(_has_failed, listing.rows)) else ExitCode.OK
 
 
-def _look(directory: Path | None, host: str | None, *, is_test: bool) -> ShownList[NotifyRow]:
-    spec = Reader(partial(as_launched, partial(read_leading, host=host)), directory).result(may_lack=True).spec
-    logs = runtime_directory.logs_of(os.environ, runtime_directory.base_directory(os.environ) / spec.name)
-    known = alert_file.load(logs)
-    trials = dict(_try_out(spec)) if is_test else {}
-    return notify_listing([_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify])
+def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: bool) -> OutputListing[NotifyRow]:
+    spec = (
+        ConfigurationReader(partial(read_like_launcher, partial(read_cluster_or_balancer, host=host)), directory)
+        .wait_for_result(allow_missing=True)
+        .spec
+    )
+    logs = runtime_directory.find_log_directory(
+        os.environ, runtime_directory.find_base_directory(os.environ) / spec.name
+    )
+    known = alert_file.load_alerts(logs)
+    trials = dict(_send_test_messages(spec)) if is_test else {}
+    return build_notify_listing([_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify])
 
 
-def _row(receiver: ReceiverSpec, known: alert_file.Remembered, trial: Outcome | None) -> NotifyRow:
-    letters = known.letters.get(receiver.name, ())
+def _build_row(
+    receiver: ReceiverSpec, known: alert_file.SavedAlerts, test_outcome: DeliveryOutcome | None
+) -> NotifyRow:
+    pending = known.pending_notifications.get(receiver.name, ())
     return NotifyRow(
         name=receiver.name,
-        way=_way(receiver),
+        channel=_get_channel(receiver),
         incidents=tuple(each for one in known.incidents.get(receiver.name, ()) for each in one.subjects),
-        unsent=len(letters),
-        problem=next((each.problem for each in reversed(letters) if each.problem), ""),
-        trial=trial,
+        unsent_count=len(pending),
+        problem=next((each.problem for each in reversed(pending) if each.problem), ""),
+        test_outcome=test_outcome,
     )
 
 
-def _way(receiver: ReceiverSpec) -> str:
+def _get_channel(receiver: ReceiverSpec) -> str:
     if receiver.webhook is not None:
         return "webhook"
     return "program" if receiver.mail is None else "mail"
 
 
-def _try_out(spec: ClusterSpec) -> Iterator[tuple[str, Outcome]]:
-    """Send all receivers a trial message at the same time; yield what became of each."""
-    # Nothing else needs them.
-    from quaestor_actors.adapters.alerts.sending import DEADLINE_S, Sending
-    from quaestor_actors.core.alerts.message import trial
+def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcome]]:
+    """Send all receivers a test message at the same time; yield the outcome for each."""
+    # Only a test needs these modules.
+    from quaestor_actors.adapters.alerts.sender_process import ATTEMPT_TIMEOUT_S, DeliveryAttempt
+    from quaestor_actors.core.alerts.message import build_test_message
 
-    message = trial(cluster=spec.name, host=spec.host or platform.node(), at=time.time())
-    begun = {receiver.name: Sending(receiver, message) for receiver in spec.notify}
-    deadline = time.monotonic() + DEADLINE_S
+    message = build_test_message(cluster=spec.name, host=spec.host or platform.node(), at=time.time())
+    begun = {receiver.name: DeliveryAttempt(receiver, message) for receiver in spec.notify}
+    deadline = time.monotonic() + ATTEMPT_TIMEOUT_S
     for name, sending in begun.items():
         select.select([sending.pidfd], [], [], max(0.0, deadline - time.monotonic()))
-        yield name, sending.end()
+        yield name, sending.finish()
 
 
-def notify_listing(rows: list[NotifyRow]) -> ShownList[NotifyRow]:
-    """Return the receivers, in the order of the configuration."""
-    return ShownList(
+def build_notify_listing(rows: list[NotifyRow]) -> OutputListing[NotifyRow]:
+    """Return the listing of the receivers, in the order of the configuration."""
+    return OutputListing(
         columns=_COLUMNS,
         rows=rows,
         document={
@@ -140,14 +154,16 @@ def notify_listing(rows: list[NotifyRow]) -> ShownList[NotifyRow]:
             "receivers": [
                 {
                     "name": one.name,
-                    "by": one.way,
-                    "unsent": one.unsent,
+                    "by": one.channel,
+                    "unsent": one.unsent_count,
                     "problem": one.problem,
                     "incidents": list(one.incidents),
-                    "trial": None if one.trial is None else {"arrived": not one.trial.problem, "problem": one.trouble},
+                    "trial": None
+                    if one.test_outcome is None
+                    else {"arrived": not one.test_outcome.problem, "problem": one.problem_text},
                 }
                 for one in rows
             ],
         },
-        notes=() if rows else ("nobody hears of incidents; `notify` in clusterConfig names them: docs/alerts.md",),
+        remarks=() if rows else ("nobody hears of incidents; `notify` in clusterConfig names them: docs/alerts.md",),
     )

@@ -10,17 +10,21 @@ from pathlib import Path
 import click
 
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
-from quaestor_actors.cli.commands.apply import round_of
+from quaestor_actors.cli.commands.apply import build_rollout
 from quaestor_actors.cli.options import carry_option, cluster_option, config_option, host_option, hosts_option
-from quaestor_actors.cli.terminal.output_options import Output, output_options
-from quaestor_actors.core.changes.plan import Action
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
+from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.actions.rounds import plans_of
-from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_leading
-from quaestor_actors.operations.queries.hosts import ask_root, fetch_here_in, running_cluster
-from quaestor_actors.operations.views.changes import change_lines
-from quaestor_actors.operations.views.listing import ShownList
-from quaestor_actors.operations.views.plan import listing_of_hosts, plan_listing, under_way
+from quaestor_actors.operations.actions.host_rollout import fetch_plans
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    read_cluster_or_balancer,
+    read_like_launcher,
+)
+from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status, find_running_cluster
+from quaestor_actors.operations.views.changes import format_change_lines
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.plan import build_host_plans_listing, build_plan_listing, list_unfinished_actions
 
 
 @click.command()
@@ -29,7 +33,7 @@ from quaestor_actors.operations.views.plan import listing_of_hosts, plan_listing
 @hosts_option
 @carry_option
 @cluster_option
-@output_options
+@add_output_options
 def plan(
     *,
     config_directory: Path | None,
@@ -37,7 +41,7 @@ def plan(
     hosts: str | None,
     carry: bool,
     name: str | None,
-    output: Output,
+    output: OutputOptions,
 ) -> None:
     """Show what the configuration files would change in the running cluster. Change nothing.
 
@@ -48,30 +52,32 @@ def plan(
     Example: quaestor plan -c conf
     """
 
-    def look() -> ShownList[Action]:
+    def build_listing() -> OutputListing[PlanAction]:
         if hosts is not None or carry:
             if config_directory is not None or host is not None:
                 raise click.UsageError(
                     "--hosts reads the files of the running cluster: leave out --configDir and --host"
                 )
-            directory = running_cluster(name)
-            this = round_of(directory, hosts, carry=carry)
-            found = listing_of_hosts(plans_of(this), cluster=directory.name, width=output.screen().width)
-            return replace(found, notes=(*(f"left out: {each}" for each in this.left_out), *found.notes))
-        read = partial(as_launched, partial(read_leading, host=host), cluster=name)
-        reading = Reader(read, config_directory).result(may_lack=True)
-        directory = running_cluster(reading.spec.name if name is None else name)
+            directory = find_running_cluster(name)
+            rollout = build_rollout(directory, hosts, carry=carry)
+            found = build_host_plans_listing(
+                fetch_plans(rollout), cluster=directory.name, width=output.measure_screen().width
+            )
+            return replace(found, remarks=(*(f"left out: {each}" for each in rollout.skipped_hosts), *found.remarks))
+        read = partial(read_like_launcher, partial(read_cluster_or_balancer, host=host), cluster=name)
+        reading = ConfigurationReader(read, config_directory).wait_for_result(allow_missing=True)
+        directory = find_running_cluster(reading.spec.name if name is None else name)
         reply = ask_root(directory, lambda request_id: PlanRequest(request_id=request_id, spec=reading.spec), PlanReply)
         if reply.plan.refusal is not None:
-            raise reading.lacking or ConflictError(reply.plan.refusal)
-        tree = fetch_here_in(directory).tree
-        return plan_listing(
+            raise reading.prerequisite_error or ConflictError(reply.plan.refusal)
+        tree = fetch_local_status(directory).tree
+        return build_plan_listing(
             reply.plan,
             cluster=directory.name,
-            file=str(reading.files[0]),
-            remarks=(*reading.remarks, *change_lines(tree.change, tree.agents, time.time())),
-            doing=under_way(tree),
-            width=output.screen().width,
+            file=str(reading.watched_files[0]),
+            remarks=(*reading.remarks, *format_change_lines(tree.change, tree.agents, time.time())),
+            unfinished_actions=list_unfinished_actions(tree),
+            width=output.measure_screen().width,
         )
 
-    output.show(look)
+    output.show(build_listing)

@@ -1,4 +1,4 @@
-"""`quaestor registry list`, `watch` and `remove`: the registered locations, their owners and leases."""
+"""`quaestor registry list`, `watch` and `remove_entry`: the registered locations, their owners and leases."""
 
 from __future__ import annotations
 
@@ -12,38 +12,42 @@ from typing import NoReturn
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.server_options import parsed_address
-from quaestor_actors.cli.terminal.output_options import FormType, Output, output_options
+from quaestor_actors.cli.server_options import parse_address
+from quaestor_actors.cli.terminal.output_options import OutputFormatType, OutputOptions, add_output_options
 from quaestor_actors.core.location import ClientTls, Location
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
-from quaestor_actors.operations.queries.configuration import Reader, read_leading
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.queries.registry import ask_contents, ask_registry_state
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_or_balancer
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.queries.registry import fetch_registry_contents, fetch_registry_state
 from quaestor_actors.operations.queries.registry_store import (
-    StoreTarget,
-    find,
-    first_answer,
+    RemovalTarget,
+    build_key_target,
+    build_location_target,
+    find_entries,
+    query_first_available_store,
     read_contents,
     read_owners,
-    remove,
-    target_of_key,
-    target_of_location,
+    remove_entry,
 )
 from quaestor_actors.operations.queries.registry_watch import StoreWatch, watch_cluster
-from quaestor_actors.operations.queries.service_health import ask_health, tls_of_running_cluster, tls_of_services
-from quaestor_actors.operations.views.listing import Form, ShownList
-from quaestor_actors.operations.views.registry import (
-    Contents,
-    EntryChange,
-    RegistryRow,
-    change_json,
-    change_text,
-    contents_listing,
+from quaestor_actors.operations.queries.service_health import (
+    check_services_health,
+    collect_service_tls,
+    read_cluster_service_tls,
 )
-from quaestor_actors.operations.views.status import IN_MEMORY, registry_lines
-from quaestor_actors.operations.views.text import printable
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
+from quaestor_actors.operations.views.registry import (
+    EntryChange,
+    RegistryContents,
+    RegistryRow,
+    build_registry_listing,
+    format_change,
+    format_change_as_json,
+)
+from quaestor_actors.operations.views.status import IN_MEMORY_STORE, list_registry_warnings
+from quaestor_actors.operations.views.text import escape_unprintable
 
 store_option = click.option(
     "-c",
@@ -56,11 +60,11 @@ store_option = click.option(
 )
 
 
-Place = Path | tuple[StoreSpec, ...]
-"""A registry: the directory of a running cluster, or stores, of which the first one that answers counts."""
+RegistrySource = Path | tuple[StoreSpec, ...]
+"""The source of a registry: a running cluster's directory, or stores, of which the first that answers is used."""
 
 
-def find_place(config_directory: Path | None, name: str | None) -> Place:
+def find_registry_source(config_directory: Path | None, name: str | None) -> RegistrySource:
     """Return the registry that the options mean.
 
     Raises:
@@ -68,20 +72,20 @@ def find_place(config_directory: Path | None, name: str | None) -> Place:
         NotRunningError: there is no store, and no such cluster runs.
         OperationError: there is no store, and several clusters run.
     """
-    return _find_place(config_directory, name)[0]
+    return _find_source_and_spec(config_directory, name)[0]
 
 
-def _find_place(config_directory: Path | None, name: str | None) -> tuple[Place, ClusterSpec | None]:
-    """Return the registry that the options mean, and the configuration if they name one; see `find_place`."""
+def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
+    """Return the registry that the options mean, and the configuration if they name one; see `find_registry_source`."""
     if config_directory is None:
         try:
-            return running_cluster(name), None
+            return find_running_cluster(name), None
         except NotRunningError as error:
             raise NotRunningError(f"{error}, or name the directory of a configuration with an etcd: -c DIR") from error
     if name is not None:
         raise click.UsageError("-c names an etcd, --cluster a running cluster: give only one of them")
-    spec = Reader(read_leading, config_directory).result().spec
-    return spec.stores or running_cluster(spec.name), spec
+    spec = ConfigurationReader(read_cluster_or_balancer, config_directory).wait_for_result().spec
+    return spec.stores or find_running_cluster(spec.name), spec
 
 
 @click.group
@@ -99,8 +103,8 @@ def registry() -> None:
 @registry.command("list", short_help="Show the registered services.")
 @store_option
 @cluster_option
-@output_options
-def list_(config_directory: Path | None, name: str | None, output: Output) -> None:
+@add_output_options
+def list_(config_directory: Path | None, name: str | None, output: OutputOptions) -> None:
     """Show the registered services, their owners, the time left on their leases, and whether they are serving.
 
     An entry disappears when its lease expires, soon after its owner stops. Entries of the C# original have no lease,
@@ -109,50 +113,52 @@ def list_(config_directory: Path | None, name: str | None, output: Output) -> No
 
     Example: quaestor registry list -c conf -o json
     """
-    output.show(_Listing(*_find_place(config_directory, name)).look)
+    output.show(_RegistryLister(*_find_source_and_spec(config_directory, name)).build_listing)
 
 
-class _Listing:
-    """Lists a registry again and again."""
+class _RegistryLister:
+    """Builds the listing of a registry, anew for each refresh."""
 
-    def __init__(self, place: Place, spec: ClusterSpec | None) -> None:
+    def __init__(self, source: RegistrySource, spec: ClusterSpec | None) -> None:
         """Take the registry, and the configuration if the user has named one."""
-        self._place = place
-        self._tls = None if spec is None else tls_of_services(spec)
+        self._source = source
+        self._tls = None if spec is None else collect_service_tls(spec)
 
-    def look(self) -> ShownList[RegistryRow]:
+    def build_listing(self) -> OutputListing[RegistryRow]:
         """Return the registered services as they are now."""
-        place = self._place
-        contents = ask_contents(place) if isinstance(place, Path) else asyncio.run(_contents_of(place))
+        source = self._source
+        contents = (
+            fetch_registry_contents(source) if isinstance(source, Path) else asyncio.run(_read_store_contents(source))
+        )
         locations = [entry.location for entry in contents.entries]
         if self._tls is None:
             # Only now: reading the configuration forks this process, and gRPC starts threads in it.
             has_tls = any(location.use_tls for location in locations)
-            self._tls = _tls_of(place) if has_tls and isinstance(place, Path) else {}
-        notes = _source_notes(place) if isinstance(place, Path) else ()
-        return contents_listing(contents, ask_health(locations, self._tls), notes=notes)
+            self._tls = _read_tls_or_warn(source) if has_tls and isinstance(source, Path) else {}
+        remarks = _describe_source(source) if isinstance(source, Path) else ()
+        return build_registry_listing(contents, check_services_health(locations, self._tls), extra_remarks=remarks)
 
 
-def _tls_of(directory: Path) -> dict[str, ClientTls]:
+def _read_tls_or_warn(directory: Path) -> dict[str, ClientTls]:
     try:
-        return tls_of_running_cluster(directory)
+        return read_cluster_service_tls(directory)
     except ConfigError as error:
         first = str(error).splitlines()[0]
         click.echo(f"quaestor: services are asked without the certificates of the configuration ({first})", err=True)
         return {}
 
 
-async def _contents_of(specs: tuple[StoreSpec, ...]) -> Contents:
-    async with first_answer(specs, read_contents) as (_, contents):
+async def _read_store_contents(specs: tuple[StoreSpec, ...]) -> RegistryContents:
+    async with query_first_available_store(specs, read_contents) as (_, contents):
         return contents
 
 
-def _source_notes(directory: Path) -> tuple[str, ...]:
-    registry_view = ask_registry_state(directory)
-    if registry_view is None or registry_view.store == IN_MEMORY:
+def _describe_source(directory: Path) -> tuple[str, ...]:
+    registry_view = fetch_registry_state(directory)
+    if registry_view is None or registry_view.store == IN_MEMORY_STORE:
         return ()
     return (
-        *registry_lines(registry_view, time.time()),
+        *list_registry_warnings(registry_view, time.time()),
         f"the balancers here know these services; `-c DIR` asks {registry_view.store} itself, with owners and leases",
     )
 
@@ -164,12 +170,12 @@ def _source_notes(directory: Path) -> tuple[str, ...]:
     "-o",
     "--output",
     "form",
-    type=FormType(Form.TABLE, Form.JSON),
-    default=Form.TABLE.value,
+    type=OutputFormatType(OutputFormat.TABLE, OutputFormat.JSON),
+    default=OutputFormat.TABLE.value,
     show_default=True,
     help="Print text, or one JSON object per line.",
 )
-def watch(config_directory: Path | None, name: str | None, form: Form) -> None:
+def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -> None:
     """Show the registered services, and then a line for every change, until Ctrl+C.
 
     + marks a new entry, - a removed entry, and ~ an entry with a new owner. After an outage, the command shows the
@@ -177,25 +183,25 @@ def watch(config_directory: Path | None, name: str | None, form: Form) -> None:
 
     Example: quaestor registry watch -c conf
     """
-    place = find_place(config_directory, name)
-    line = change_json if form is Form.JSON else change_text
+    source = find_registry_source(config_directory, name)
+    line = format_change_as_json if form is OutputFormat.JSON else format_change
 
     def show(changes: Sequence[EntryChange]) -> None:
         for change in changes:
             click.echo(line(change, datetime.now().astimezone()))
 
-    if isinstance(place, Path):
-        watch_cluster(lambda: ask_contents(place), show=show, say=_say)
-    asyncio.run(_watch_stores(place, show))
+    if isinstance(source, Path):
+        watch_cluster(lambda: fetch_registry_contents(source), print_changes=show, report=_print_timestamped)
+    asyncio.run(_watch_stores(source, show))
 
 
 async def _watch_stores(specs: tuple[StoreSpec, ...], show: Callable[[Sequence[EntryChange]], None]) -> NoReturn:
-    async with first_answer(specs, read_owners) as (store, owners):
-        await StoreWatch(store, show=show, say=_say).run(owners)
+    async with query_first_available_store(specs, read_owners) as (store, owners):
+        await StoreWatch(store, print_changes=show, report=_print_timestamped).run(owners)
     raise AssertionError("only an error ends a watch")
 
 
-def _say(text: str) -> None:
+def _print_timestamped(text: str) -> None:
     click.echo(f"{datetime.now().astimezone():%H:%M:%S} {text}", err=True)
 
 
@@ -225,22 +231,22 @@ def remove_(
 
     Example: quaestor registry remove Worker 10.0.0.7:5161 -c conf
     """
-    target = _target(what, scope=scope, use_tls=use_tls)
-    place = find_place(config_directory, name)
-    if isinstance(place, Path):
-        raise ConflictError(_no_store_to_change(place))
-    key = asyncio.run(_remove_from(place, target, is_forced=force))
-    click.echo(f"removed {printable(key)}")
+    target = _parse_target(what, scope=scope, use_tls=use_tls)
+    source = find_registry_source(config_directory, name)
+    if isinstance(source, Path):
+        raise ConflictError(_explain_impossible_removal(source))
+    key = asyncio.run(_remove_from_stores(source, target, is_forced=force))
+    click.echo(f"removed {escape_unprintable(key)}")
 
 
-async def _remove_from(specs: tuple[StoreSpec, ...], target: StoreTarget, *, is_forced: bool) -> str:
-    async with first_answer(specs, lambda store: find(store, target)) as (store, found):
-        return await remove(store, target, found, is_forced=is_forced)
+async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RemovalTarget, *, is_forced: bool) -> str:
+    async with query_first_available_store(specs, lambda store: find_entries(store, target)) as (store, found):
+        return await remove_entry(store, target, found, is_forced=is_forced)
 
 
-def _no_store_to_change(directory: Path) -> str:
-    registry_view = ask_registry_state(directory)
-    if registry_view is None or registry_view.store == IN_MEMORY:
+def _explain_impossible_removal(directory: Path) -> str:
+    registry_view = fetch_registry_state(directory)
+    if registry_view is None or registry_view.store == IN_MEMORY_STORE:
         return (
             f"the registry of {directory.name} is in the cluster's own memory, and has only members that serve: to "
             "remove one, stop the member or change the configuration"
@@ -248,18 +254,18 @@ def _no_store_to_change(directory: Path) -> str:
     return f"the registry of {directory.name} is in {registry_view.store}: name its configuration directory with -c"
 
 
-def _target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> StoreTarget:
+def _parse_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RemovalTarget:
     match what:
         case (key,) if key.startswith(location_key.PREFIX):
             if scope is not None or use_tls is not None:
                 raise click.UsageError("a key needs no --scope, --tls or --no-tls")
-            return target_of_key(key)
+            return build_key_target(key)
         case (service, address):
-            return target_of_location(_location(service, address, scope or ""), use_tls=use_tls)
+            return build_location_target(_parse_location(service, address, scope or ""), use_tls=use_tls)
         case _:
             raise click.UsageError(f"name SERVICE and HOST:PORT, or a key that begins with {location_key.PREFIX}")
 
 
-def _location(service: str, address: str, scope: str) -> Location:
-    host, port = parsed_address(address)
+def _parse_location(service: str, address: str, scope: str) -> Location:
+    host, port = parse_address(address)
     return Location(scope=scope, service_name=service, host_name=host, port=port)

@@ -1,18 +1,23 @@
-"""`quaestor rollback`: bring a former configuration back into force."""
+"""`quaestor rollback`: bring a previous configuration back into force."""
 
 from __future__ import annotations
 
 import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.adapters.machine.user_name import user_name
-from quaestor_actors.cli.commands.apply import change_here, yes_option
-from quaestor_actors.cli.commands.control import wait_options
-from quaestor_actors.cli.commands.host_by_host import Options, carry_out
+from quaestor_actors.adapters.machine.user_name import find_user_name
+from quaestor_actors.cli.commands.apply import change_local_configuration, yes_option
+from quaestor_actors.cli.commands.control import add_wait_options
+from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, hosts_option
-from quaestor_actors.operations.actions.rounds import begin
-from quaestor_actors.operations.queries.history import changed_since, entry_before, entry_of, history_of
-from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.actions.host_rollout import begin_host_rollout
+from quaestor_actors.operations.queries.history import (
+    list_changed_files,
+    load_cluster_history,
+    require_entry,
+    require_previous_good_entry,
+)
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.util import paths
 
 
@@ -20,7 +25,7 @@ from quaestor_actors.util import paths
 @click.argument("number", type=click.IntRange(min=1), required=False)
 @yes_option
 @hosts_option
-@wait_options
+@add_wait_options
 @cluster_option
 def rollback(
     number: int | None, name: str | None, *, yes: bool, hosts: str | None, no_wait: bool, timeout_s: float | None
@@ -34,23 +39,23 @@ def rollback(
 
     Example: quaestor rollback 7
     """
-    directory = running_cluster(name)
-    options = Options(verb="rollback", yes=yes, no_wait=no_wait, timeout_s=timeout_s)
+    directory = find_running_cluster(name)
+    options = ChangeOptions(command_name="rollback", skips_confirmation=yes, no_wait=no_wait, timeout_s=timeout_s)
     if hosts is not None:
         if number is not None or no_wait:
             raise click.UsageError("--hosts takes one host after the other: leave out NUMBER and --no-wait")
-        request = ConfigurationRequest(request_id="", by=user_name(), goes_back=True)
-        carry_out(begin(directory, hosts, request), options)
+        request = ConfigurationRequest(request_id="", by=find_user_name(), goes_back=True)
+        run_rollout(begin_host_rollout(directory, hosts, request), options)
         return
-    _, past = history_of(directory.name)
-    entry = entry_before(past) if number is None else entry_of(past, number)
+    _, past = load_cluster_history(directory.name)
+    entry = require_previous_good_entry(past) if number is None else require_entry(past, number)
     click.echo(f"configuration {entry.number}, {entry.how} by {entry.by}", err=True)
     for link, release in entry.configuration.links.items():
-        if not paths.is_folder(release):
+        if not paths.is_directory(release):
             click.echo(f"its release {release} is gone, so members start from where {link} leads now", err=True)
-    request = ConfigurationRequest(request_id="", by=user_name(), entry=entry.number)
-    change_here(directory, request, options, former=entry.configuration)
-    if changed := changed_since(entry.configuration):
+    request = ConfigurationRequest(request_id="", by=find_user_name(), entry=entry.number)
+    change_local_configuration(directory, request, options, previous=entry.configuration)
+    if changed := list_changed_files(entry.configuration):
         click.echo(
             f"these files differ from it: {', '.join(changed)}; the next `apply` or change of a file reads them: "
             f"`quaestor history {entry.number} --files` prints what belongs there",

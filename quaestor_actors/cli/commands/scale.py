@@ -1,4 +1,4 @@
-"""`quaestor scale`: another number of members for an agent that runs."""
+"""`quaestor scale`: change the number of members of a running agent."""
 
 from __future__ import annotations
 
@@ -6,34 +6,34 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.commands.control import wait_options
+from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.shell_completion import agent_names
-from quaestor_actors.cli.terminal.following import TIMEOUT_S, follow
-from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.cli.shell_completion import complete_agent_names
+from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, wait_for_change
+from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.operations.actions.scaling import scale_agent
-from quaestor_actors.operations.advice import quaestor
+from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.views.text import words
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.goals import GoalState, WantedState
-from quaestor_actors.operations.waiting.outcome import Change
+from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 
-class _Count(click.IntRange):
-    """A number of members."""
+class _MemberCount(click.IntRange):
+    """The click type of an argument that is a number of members."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return the number. `+1` could mean one more, and would leave one member."""
+        """Parse the number. Refuse `+1`: it could mean one more, but would leave one member."""
         if str(value).startswith("+"):
             self.fail(f"{value!r} is not the number of members that the agent gets", param, ctx)
         return int(super().convert(value, param, ctx))
 
 
 @click.command()
-@click.argument("agent", shell_complete=agent_names)
-@click.argument("count", type=_Count(min=0), metavar="N")
-@wait_options
+@click.argument("agent", shell_complete=complete_agent_names)
+@click.argument("count", type=_MemberCount(min=0), metavar="N")
+@add_wait_options
 @cluster_option
 def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Change the number of members of a running agent. The configuration file does not change.
@@ -46,33 +46,34 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 
     Example: quaestor scale Worker 6
     """
-    directory = running_cluster(name)
+    directory = find_running_cluster(name)
     scaled = scale_agent(directory, agent, count)
     if scaled.refusal:
         click.echo(f"quaestor: {scaled.refusal}", err=True)
         raise click.exceptions.Exit(ExitCode.USAGE)
     if not scaled.actions:
-        click.echo(f"{scaled.agent} has {_members(count)} already", err=True)
+        click.echo(f"{scaled.agent} has {_format_member_count(count)} already", err=True)
         return
     click.echo(
-        f"{scaled.agent} has {_members(count)} until the configuration is read again; `{quaestor('apply')}` does that",
+        f"{scaled.agent} has {_format_member_count(count)} until the configuration is read again; "
+        f"`{format_advised_command('apply')}` does that",
         err=True,
     )
     if no_wait:
         for action in scaled.actions:
-            click.echo(f"{action.verb} {on_host(action.subject, scaled.host)}: requested")
+            click.echo(f"{action.verb} {qualify_with_host(action.subject, scaled.host)}: requested")
         return
-    limit_s = TIMEOUT_S if timeout_s is None else timeout_s
+    limit_s = DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s
     title = f"scale {scaled.agent} {count}"
-    follow(Change(title=title, goals=scaled.goals), directory.name, limit_s, print_change)
+    wait_for_change(RequestedChange(title=title, goals=scaled.goals), directory.name, limit_s, print_change)
 
 
 def print_change(state: GoalState) -> None:
-    """Print what has become of a member that a plan names."""
-    verb = {WantedState.GONE: "stop", WantedState.RESTARTED: "replace"}.get(state.goal.outcome, "start")
+    """Print the result for one member that the scaling starts, stops or replaces."""
+    action = {WantedState.GONE: "stop", WantedState.RESTARTED: "replace"}.get(state.goal.outcome, "start")
     is_gone = state.state == "not there"
-    click.echo(f"{'stop' if is_gone else verb} {state.goal.name}: {'gone' if is_gone else words(state.state)}")
+    click.echo(f"{'stop' if is_gone else action} {state.goal.name}: {'gone' if is_gone else format_state(state.state)}")
 
 
-def _members(count: int) -> str:
+def _format_member_count(count: int) -> str:
     return "1 member" if count == 1 else f"{count} members"

@@ -1,4 +1,4 @@
-"""`quaestor status` and `quaestor tree`: show what a running cluster is."""
+"""`quaestor status` and `quaestor tree`: show the state of a running cluster."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from typing import Any
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.shell_completion import selector_names
-from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.cli.shell_completion import complete_selectors
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.errors import NotRunningError, QuaestorError
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.queries.loads import fetch_with_loads
-from quaestor_actors.operations.queries.peers import ask_groups
-from quaestor_actors.operations.queries.selection import only
-from quaestor_actors.operations.reports.status import status_list
-from quaestor_actors.operations.views.listing import Form, ShownList
-from quaestor_actors.operations.views.status import ClusterStatus, lately_line, troubles
-from quaestor_actors.operations.views.troubles import trouble_lines, wrapped
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.queries.loads import fetch_status_with_loads
+from quaestor_actors.operations.queries.peers import fetch_groups
+from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.reports.status import fetch_status_listing
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
+from quaestor_actors.operations.views.problems import format_problem_lines, wrap_text
+from quaestor_actors.operations.views.status import ClusterStatus, format_recent_failures, list_problems
 
 
 @click.command()
-@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=selector_names)
+@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_selectors)
 @cluster_option
-@output_options
-def status(selectors: tuple[str, ...], name: str | None, output: Output) -> None:
+@add_output_options
+def status(selectors: tuple[str, ...], name: str | None, output: OutputOptions) -> None:
     """Show the members of a running cluster: their state, since when, and why.
 
     SELECTOR is a member (Worker/2) or an agent (Worker). Without SELECTOR, the command shows all members. The groups
@@ -41,58 +41,60 @@ def status(selectors: tuple[str, ...], name: str | None, output: Output) -> None
 
     Example: quaestor status -o json
     """
-    output.show(lambda: _look(name, selectors, output))
+    output.show(lambda: _build_status_output(name, selectors, output))
 
 
-def _look(name: str | None, selectors: tuple[str, ...], output: Output) -> ShownList[Any]:
+def _build_status_output(name: str | None, selectors: tuple[str, ...], output: OutputOptions) -> OutputListing[Any]:
     try:
-        directory = running_cluster(name)
-        shown = only(fetch_with_loads(directory), selectors)
+        directory = find_running_cluster(name)
+        snapshot = restrict_status(fetch_status_with_loads(directory), selectors)
     except NotRunningError as error:
-        if name is None and (names := _names_of_groups()):
+        if name is None and (names := _list_group_names()):
             hint = f"services here are in groups ({', '.join(names)}), which `quaestor peers` shows"
             raise NotRunningError(f"{error}; {hint}") from error
-        # A cluster that runs does not need this.
-        from quaestor_actors.operations.queries.past_clusters import how_it_ended
+        # Imported late: it is not needed while the cluster runs.
+        from quaestor_actors.operations.queries.past_clusters import describe_last_shutdown
 
-        if ending := how_it_ended(name):
-            raise NotRunningError(f"{error}. {ending}; {quaestor('events')} shows more") from error
+        if ending := describe_last_shutdown(name):
+            raise NotRunningError(f"{error}. {ending}; {format_advised_command('events')} shows more") from error
         raise
-    listing = status_list(directory, shown, width=None if output.form is Form.WIDE else output.screen().width)
+    listing = fetch_status_listing(
+        directory, snapshot, width=None if output.form is OutputFormat.WIDE else output.measure_screen().width
+    )
     # Programs that read the list expect the list alone, and each of its lines whole.
-    return _in_terminal(listing, shown, output) if output.screen().width else listing
+    return _fit_to_terminal(listing, snapshot, output) if output.measure_screen().width else listing
 
 
-def _in_terminal(listing: ShownList[Any], shown: ClusterStatus, output: Output) -> ShownList[Any]:
-    """Return a list with wrapped lines above it, and below it what to do about members that fail."""
-    screen = output.screen()
-    width = None if output.form is Form.WIDE else screen.width
-    head = tuple(line for text in listing.head for line in wrapped(text, width))
-    below = trouble_lines(troubles(shown), width)
-    # Of a long list, a terminal shows the end. Above the members are an empty line and their titles, and the prompt
-    # follows.
+def _fit_to_terminal(listing: OutputListing[Any], snapshot: ClusterStatus, output: OutputOptions) -> OutputListing[Any]:
+    """Return the listing with its header wrapped, and with advice on failing members below it."""
+    screen = output.measure_screen()
+    width = None if output.form is OutputFormat.WIDE else screen.width
+    head = tuple(line for text in listing.header_lines for line in wrap_text(text, width))
+    below = format_problem_lines(list_problems(snapshot), width)
+    # A terminal shows only the end of a long list. Above the members are an empty line and the column titles, and the
+    # prompt follows.
     lines = len(head) + 2 + len(listing.rows) + len(below) + 1
     is_long = not output.is_watched and lines > (screen.height or 0)
-    marked = lately_line(shown)
-    repeated = ("", *head, *(wrapped(marked, width) if marked else ())) if is_long else ()
-    return replace(listing, head=head, notes=(*below, *repeated))
+    recent_failures = format_recent_failures(snapshot)
+    repeated = ("", *head, *(wrap_text(recent_failures, width) if recent_failures else ())) if is_long else ()
+    return replace(listing, header_lines=head, remarks=(*below, *repeated))
 
 
-def _names_of_groups() -> tuple[str, ...]:
+def _list_group_names() -> tuple[str, ...]:
     with suppress(QuaestorError):
-        return tuple(dict.fromkeys(each.group for each in ask_groups()))
+        return tuple(dict.fromkeys(each.group for each in fetch_groups()))
     return ()
 
 
 @click.command()
 @cluster_option
-@output_options
-def tree(name: str | None, output: Output) -> None:
+@add_output_options
+def tree(name: str | None, output: OutputOptions) -> None:
     """Show the actors of a running cluster as a tree, with the members below their agents.
 
     Example: quaestor tree
     """
     # `quaestor status` does not need this.
-    from quaestor_actors.operations.views.tree import tree_listing
+    from quaestor_actors.operations.views.tree import build_tree_listing
 
-    output.show(lambda: tree_listing(fetch_with_loads(running_cluster(name))))
+    output.show(lambda: build_tree_listing(fetch_status_with_loads(find_running_cluster(name))))

@@ -1,23 +1,23 @@
-"""`quaestor top`: watch the members and their use of the machine, troubled members first."""
+"""`quaestor top`: watch the members and their use of the machine, members with problems first."""
 
 from __future__ import annotations
 
 import click
 
-from quaestor_actors.cli.options import Seconds, cluster_option
-from quaestor_actors.cli.shell_completion import selector_names
-from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.reports.top import top_list
+from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.shell_completion import complete_selectors
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.reports.top import fetch_top_listing
 
 
 @click.command()
-@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=selector_names)
+@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_selectors)
 @click.option(
     "-n",
     "--interval",
     "every_s",
-    type=Seconds(min=0.1, max=86400),
+    type=SecondsParamType(min=0.1, max=86400),
     default=2.0,
     show_default=True,
     metavar="S",
@@ -25,8 +25,8 @@ from quaestor_actors.operations.reports.top import top_list
 )
 @click.option("--once", is_flag=True, help="Print the list once and exit.")
 @cluster_option
-@output_options_of_constants
-def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: Output, *, once: bool) -> None:
+@add_static_output_options
+def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: OutputOptions, *, once: bool) -> None:
     """Watch the members of a running cluster. Members that are not serving come first, then the others by CPU use.
 
     SELECTOR is a member (Worker/2) or an agent (Worker). Without SELECTOR, the command shows all members.
@@ -42,10 +42,10 @@ def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: Ou
 
     Example: quaestor top -n 5
     """
-    if once or not (output.form.is_for_people and output.screen().is_terminal):
-        output.show(lambda: top_list(running_cluster(name), selectors))
+    if once or not (output.form.is_for_people and output.measure_screen().is_terminal):
+        output.show(lambda: fetch_top_listing(find_running_cluster(name), selectors))
         return
-    # A single page does not need this.
+    # Imported late: printing the list once does not need this.
     from quaestor_actors.cli.commands.top_terminal import TopTerminal
 
     TopTerminal(name, selectors, output, every_s).run()

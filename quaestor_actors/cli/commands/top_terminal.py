@@ -1,4 +1,4 @@
-"""`quaestor top` in a terminal, where keys select members and command them."""
+"""`quaestor top` in a terminal, where keys select members and send commands to them."""
 
 from __future__ import annotations
 
@@ -11,81 +11,87 @@ from typing import NoReturn
 
 import click
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.cli.terminal.background import Background
-from quaestor_actors.cli.terminal.following import TIMEOUT_S
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.cli.terminal.background import BackgroundRunner
+from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S
 from quaestor_actors.cli.terminal.keyboard import Keyboard
-from quaestor_actors.cli.terminal.output_options import Output
+from quaestor_actors.cli.terminal.output_options import OutputOptions
 from quaestor_actors.cli.terminal.screen import Canvas
 from quaestor_actors.cli.terminal.top_screen import (
+    KeyEffect,
     Page,
-    Seen,
     TopState,
-    Wish,
-    advice_first,
-    help_page,
-    members_page,
-    members_room,
-    name_of,
-    pressed,
-    text_page,
-    text_room,
-    text_rows,
+    Viewport,
+    compute_members_page_size,
+    compute_text_page_size,
+    format_row_name,
+    handle_key,
+    move_advice_to_top,
+    render_help_page,
+    render_members_page,
+    render_text_page,
+    wrap_text_rows,
 )
 from quaestor_actors.errors import NotRunningError, OperationError, QuaestorError
-from quaestor_actors.operations.actions.members import OUTCOMES, send_command
+from quaestor_actors.operations.actions.members import WANTED_STATE_BY_COMMAND, send_command
 from quaestor_actors.operations.queries.hosts import (
-    ask_status,
-    fetch_every_host,
-    hosts_of,
-    running_cluster,
-    why_not,
-    without_others,
+    explain_unreachable_host,
+    fall_back_to_local_status,
+    fetch_host_views,
+    fetch_status_of_all_hosts,
+    find_running_cluster,
+    index_hosts_by_name,
 )
 from quaestor_actors.operations.queries.loads import add_loads
-from quaestor_actors.operations.queries.measurements import Measurements
-from quaestor_actors.operations.queries.member_log import FIRST_LINES, MemberLog
-from quaestor_actors.operations.queries.selection import only
-from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.queries.measurements import UsageSampler
+from quaestor_actors.operations.queries.member_log import INITIAL_LINE_COUNT, MemberLogReader
+from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
-from quaestor_actors.operations.views.text import ELLIPSIS, NOTHING, clock_time, shown_in_terminal, words
-from quaestor_actors.operations.views.top import Measured, TopRow, top_listing
-from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, check, goals_for
+from quaestor_actors.operations.views.text import (
+    ELLIPSIS,
+    NO_VALUE,
+    format_clock_time,
+    format_state,
+    sanitize_for_terminal,
+)
+from quaestor_actors.operations.views.top import TopMeasurements, TopRow, build_top_listing
+from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, build_goals, check_goals
 
-SOON_S = 0.5
-"""The time to the second look, to the next one while a command is under way, and to the next lines of a log."""
-PATIENCE_S = 1.0
-"""A look that takes longer is reported, and how long it takes."""
-LONGEST_LINE = 4000
-"""Bytes of a line in a log that are shown."""
+FAST_POLL_INTERVAL_S = 0.5
+"""The seconds until the second poll, between polls during a command, and between reads of a log."""
+SLOW_POLL_THRESHOLD_S = 1.0
+"""The seconds after which an unanswered poll is reported, with its duration."""
+MAX_LINE_BYTES = 4000
+"""The maximum number of bytes that are shown of one log line."""
 
 
 @dataclass(slots=True, kw_only=True)
-class _Text:
-    """A text about a member, which is read again and again."""
+class _TextPage:
+    """A page of text about a member, such as its log, that is refreshed periodically."""
 
     title: str
     read: Callable[[], list[str]]
-    """Called in the background."""
-    is_added: bool
-    """What was read comes below the earlier lines; otherwise it replaces them."""
+    """The function that reads the lines. It is called in the background."""
+    appends_lines: bool
+    """Whether new lines are appended to the earlier lines; otherwise they replace them."""
     period_s: float
     lines: list[str] = field(default_factory=list)
-    dropped: int = 0
-    """How many lines there were before these."""
-    trouble: str = ""
-    read_at: float = 0.0
-    """The time of the next reading."""
-    is_read: bool = False
-    is_asked: bool = False
-    """A reading is under way."""
+    dropped_lines: int = 0
+    """The number of lines that were dropped before `lines`."""
+    last_error: str = ""
+    next_read_at: float = 0.0
+    """The time of the next read."""
+    has_been_read: bool = False
+    is_reading: bool = False
+    """Whether a read is in progress."""
 
 
 class TopTerminal:
-    """One `quaestor top`. The cluster is asked in the background, so that a key has its effect at once."""
+    """An interactive `quaestor top`. It polls the cluster in the background, so keys act at once."""
 
-    def __init__(self, name: str | None, selectors: tuple[str, ...], output: Output, every_s: float) -> None:
-        """Ask the cluster once.
+    def __init__(self, name: str | None, selectors: tuple[str, ...], output: OutputOptions, every_s: float) -> None:
+        """Poll the cluster for the first time.
 
         Raises:
             NotRunningError: no such cluster runs, or it does not answer.
@@ -93,249 +99,259 @@ class TopTerminal:
         """
         self._selectors = selectors
         self._output = output
-        self._every_s = every_s
-        self._cluster = running_cluster(name).name
-        self._measurements = Measurements()
+        self._interval_s = every_s
+        self._cluster = find_running_cluster(name).name
+        self._measurements = UsageSampler()
         self._keyboard = Keyboard()
-        self._state = TopState(has_keys=self._keyboard.is_there)
-        self._text: _Text | None = None
-        self._order = ""
-        """The last command, for people."""
+        self._state = TopState(has_keyboard=self._keyboard.is_terminal)
+        self._text_page: _TextPage | None = None
+        self._command_label = ""
+        """The last command and its member, as the status message shows them."""
         self._goals: tuple[Goal, ...] = ()
-        """Of the last command, until it has reached them, or `TIMEOUT_S` have passed."""
-        self._given_at = 0.0
-        self._trouble = ""
-        self._asked_at: float | None = None
-        """When the look began that is under way."""
-        self._look_at = 0.0
-        self._take(self._ask())
-        self._background = Background(self._keyboard.wake)
+        """The goals of the last command, until they are reached or `DEFAULT_TIMEOUT_S` has passed."""
+        self._command_sent_at = 0.0
+        self._last_error = ""
+        self._poll_started_at: float | None = None
+        """The start time of the poll that is in progress; None if there is none."""
+        self._next_poll_at = 0.0
+        self._on_poll_result(self._fetch_status())
+        self._background = BackgroundRunner(self._keyboard.wake)
 
     def run(self) -> NoReturn:
         """Show the members until q or Ctrl+C."""
         with Canvas(sys.stdout, self._keyboard) as canvas:
             while True:
-                wait_s = self._ask_what_is_due()
+                wait_s = self._start_due_polls()
                 self._draw(canvas)
                 for key in self._keyboard.wait(wait_s):
-                    self._press(key)
-                self._background.deliver()
+                    self._handle_key(key)
+                self._background.deliver_results()
         raise AssertionError("only a key or a signal ends the loop")
 
-    # Looks at the members
+    # Polling the members
 
-    def _ask(self) -> tuple[ClusterStatus, Measured]:
-        """Return the members and their measurements. If the other hosts cannot be asked, those of this host."""
-        directory = running_cluster(self._cluster)
-        trouble: tuple[str, ...] = ()
+    def _fetch_status(self) -> tuple[ClusterStatus, TopMeasurements]:
+        """Return the members and their measurements; only this host's if the others cannot be queried."""
+        directory = find_running_cluster(self._cluster)
+        problems: tuple[str, ...] = ()
         try:
-            shown = fetch_every_host(directory)
+            status = fetch_status_of_all_hosts(directory)
         except NotRunningError as error:
-            shown = without_others(directory, error)
-            trouble = (f"this host alone answers, without the others: {error}",)
-        shown = add_loads(directory, only(shown, self._selectors))
-        return shown, replace(self._measurements.measure(shown), trouble=trouble)
+            status = fall_back_to_local_status(directory, error)
+            problems = (f"this host alone answers, without the others: {error}",)
+        status = add_loads(directory, restrict_status(status, self._selectors))
+        return status, replace(self._measurements.measure(status), errors=problems)
 
-    def _take(self, answer: tuple[ClusterStatus, Measured] | QuaestorError) -> None:
-        """Show the result of a look."""
+    def _on_poll_result(self, answer: tuple[ClusterStatus, TopMeasurements] | QuaestorError) -> None:
+        """Show the result of a poll, and schedule the next poll."""
         now = time.monotonic()
-        # Processor time is known from the second look on.
-        is_soon = bool(self._goals) or not self._look_at
-        self._look_at, self._asked_at = now + (min(SOON_S, self._every_s) if is_soon else self._every_s), None
+        # CPU use is known only from the second poll on.
+        is_soon = bool(self._goals) or not self._next_poll_at
+        self._next_poll_at, self._poll_started_at = (
+            now + (min(FAST_POLL_INTERVAL_S, self._interval_s) if is_soon else self._interval_s),
+            None,
+        )
         if isinstance(answer, QuaestorError):
-            self._trouble = f"this is the last answer: {answer}"
+            self._last_error = f"this is the last answer: {answer}"
             return
-        self._shown, self._measured = answer
-        self._trouble = ""
-        self._sort()
+        self._status, self._latest_measurements = answer
+        self._last_error = ""
+        self._rebuild_listing()
         if self._goals:
-            self._follow()
+            self._show_command_progress()
 
-    def _sort(self) -> None:
-        self._listing = top_listing(self._shown, self._measured, self._state.order)
+    def _rebuild_listing(self) -> None:
+        self._listing = build_top_listing(self._status, self._latest_measurements, self._state.order)
 
-    def _ask_what_is_due(self) -> float:
-        """Ask for what is due, and return the time until the screen changes by itself."""
+    def _start_due_polls(self) -> float:
+        """Start the polls that are due, and return the seconds until the screen changes by itself."""
         now = time.monotonic()
-        if self._asked_at is None and now >= self._look_at:
-            self._asked_at = now
-            self._background.ask(self._ask, self._take)
-        text = self._text
-        if text is not None and not text.is_asked and now >= text.read_at:
-            text.is_asked = True
-            self._background.ask(text.read, partial(self._add, text))
-        due = [self._look_at if self._asked_at is None else now + PATIENCE_S]
-        if text is not None and not text.is_asked:
-            due.append(text.read_at)
+        if self._poll_started_at is None and now >= self._next_poll_at:
+            self._poll_started_at = now
+            self._background.submit(self._fetch_status, self._on_poll_result)
+        text = self._text_page
+        if text is not None and not text.is_reading and now >= text.next_read_at:
+            text.is_reading = True
+            self._background.submit(text.read, partial(self._on_lines_read, text))
+        due = [self._next_poll_at if self._poll_started_at is None else now + SLOW_POLL_THRESHOLD_S]
+        if text is not None and not text.is_reading:
+            due.append(text.next_read_at)
         return min(due) - now
 
     # Keys
 
-    def _press(self, key: str) -> None:
+    def _handle_key(self, key: str) -> None:
         before = self._state
-        self._state, wish = pressed(before, key, self._seen())
-        if wish is Wish.END:
+        self._state, effect = handle_key(before, key, self._build_viewport())
+        if effect is KeyEffect.QUIT:
             raise click.exceptions.Exit(0)
-        if wish is Wish.COMMAND:
-            self._command()
+        if effect is KeyEffect.COMMAND:
+            self._send_chosen_command()
         if self._state.order is not before.order:
-            self._sort()
+            self._rebuild_listing()
         if self._state.page is not before.page:
-            self._text = self._opened()
+            self._text_page = self._open_text_page()
 
-    def _seen(self) -> Seen:
-        screen = self._output.screen()
+    def _build_viewport(self) -> Viewport:
+        screen = self._output.measure_screen()
         width, height = screen.width or 80, screen.height or 24
-        members = [name_of(row) for row in self._listing.rows]
-        if self._text is None:
-            return Seen(members=members, room=members_room(height))
-        rows = text_rows(self._text.lines, width, first=self._text.dropped)
-        return Seen(members=members, rows=rows, room=text_room(height))
+        members = [format_row_name(row) for row in self._listing.rows]
+        if self._text_page is None:
+            return Viewport(members=members, page_size=compute_members_page_size(height))
+        rows = wrap_text_rows(self._text_page.lines, width, first=self._text_page.dropped_lines)
+        return Viewport(members=members, rows=rows, page_size=compute_text_page_size(height))
 
-    def _selected(self) -> TopRow | None:
-        return next((row for row in self._listing.rows if name_of(row) == self._state.selected), None)
+    def _find_selected_row(self) -> TopRow | None:
+        return next((row for row in self._listing.rows if format_row_name(row) == self._state.selected_member), None)
 
     # Commands
 
-    def _command(self) -> None:
-        """Give the chosen command to the selected member."""
-        row, command = self._selected(), self._state.command
-        self._order = f"{command} {self._state.selected}"
+    def _send_chosen_command(self) -> None:
+        """Send the chosen command to the selected member."""
+        row, command = self._find_selected_row(), self._state.pending_command
+        self._command_label = f"{command} {self._state.selected_member}"
         self._goals = ()
-        self._state = replace(self._state, command=None)
+        self._state = replace(self._state, pending_command=None)
         if row is None or command is None:
-            self._say("it is gone", is_settled=True)
+            self._set_status_message("it is gone", is_settled=True)
             return
-        self._say("asking the cluster", is_settled=False)
-        give = partial(_give, self._cluster, command, row.member.member, row.host)
-        self._background.ask(give, partial(self._given, self._order))
+        self._set_status_message("asking the cluster", is_settled=False)
+        give = partial(_send_member_command, self._cluster, command, row.member.member, row.host)
+        self._background.submit(give, partial(self._on_command_reply, self._command_label))
 
-    def _given(self, order: str, answer: tuple[Goal, ...] | QuaestorError) -> None:
-        if order != self._order:
+    def _on_command_reply(self, command_label: str, answer: tuple[Goal, ...] | QuaestorError) -> None:
+        if command_label != self._command_label:
             return
         if isinstance(answer, QuaestorError):
-            self._say(str(answer), is_settled=True)
+            self._set_status_message(str(answer), is_settled=True)
             return
-        self._say("requested", is_settled=False)
-        self._goals, self._given_at = answer, time.monotonic()
-        self._look_at = 0.0
+        self._set_status_message("requested", is_settled=False)
+        self._goals, self._command_sent_at = answer, time.monotonic()
+        self._next_poll_at = 0.0
 
-    def _follow(self) -> None:
-        """Say how far the last command is."""
-        is_late = time.monotonic() > self._given_at + TIMEOUT_S
-        for state in check(hosts_of(self._shown).values(), self._goals):
+    def _show_command_progress(self) -> None:
+        """Show the progress of the last command."""
+        is_late = time.monotonic() > self._command_sent_at + DEFAULT_TIMEOUT_S
+        for state in check_goals(index_hosts_by_name(self._status).values(), self._goals):
             has_failed = state.progress is GoalProgress.FAILED or state.state == "backing_off"
             reason = f": {state.reason}" if has_failed else ""
             is_settled = is_late or state.progress is not GoalProgress.OPEN
-            self._say(f"{words(state.state)}{reason}", is_settled=is_settled)
-        if self._state.is_settled:
+            self._set_status_message(f"{format_state(state.state)}{reason}", is_settled=is_settled)
+        if self._state.is_message_final:
             self._goals = ()
 
-    def _say(self, outcome: str, *, is_settled: bool) -> None:
-        self._state = replace(self._state, message=f"{self._order}: {outcome}", is_settled=is_settled)
+    def _set_status_message(self, outcome: str, *, is_settled: bool) -> None:
+        self._state = replace(self._state, message=f"{self._command_label}: {outcome}", is_message_final=is_settled)
 
     # Texts about a member
 
-    def _opened(self) -> _Text | None:
-        """Return the text of a page that was just opened; None: it has none."""
-        row = self._selected()
+    def _open_text_page(self) -> _TextPage | None:
+        """Return the text for the page that was just opened, or None if that page has no text."""
+        row = self._find_selected_row()
         if row is None or self._state.page not in {Page.LOG, Page.WHY}:
             return None
-        name = name_of(row)
+        name = format_row_name(row)
         if self._state.page is Page.WHY:
-            why = partial(_why, self._cluster, name, self._output)
-            return _Text(title=f"quaestor explain {name}", read=why, is_added=False, period_s=self._every_s)
-        host = "" if row.host == self._shown.own_host else row.host
-        log = MemberLog(cluster=self._cluster, member=row.member.member, host=host)
+            why = partial(_explain_member, self._cluster, name, self._output)
+            return _TextPage(title=f"quaestor explain {name}", read=why, appends_lines=False, period_s=self._interval_s)
+        host = "" if row.host == self._status.own_host else row.host
+        log = MemberLogReader(cluster=self._cluster, member=row.member.member, host=host)
         title = f"quaestor logs -f {name}"
-        return _Text(title=title, read=partial(_added, log), is_added=True, period_s=SOON_S)
+        return _TextPage(
+            title=title, read=partial(_read_new_log_lines, log), appends_lines=True, period_s=FAST_POLL_INTERVAL_S
+        )
 
-    def _add(self, text: _Text, answer: list[str] | QuaestorError) -> None:
-        text.is_asked, text.read_at = False, time.monotonic() + text.period_s
+    def _on_lines_read(self, text: _TextPage, answer: list[str] | QuaestorError) -> None:
+        text.is_reading, text.next_read_at = False, time.monotonic() + text.period_s
         if isinstance(answer, QuaestorError):
-            text.trouble = f": {answer}"
+            text.last_error = f": {answer}"
             return
-        text.trouble, text.is_read = "", True
-        lines = [*text.lines, *answer] if text.is_added else answer
-        text.dropped += max(0, len(lines) - FIRST_LINES)
-        text.lines = lines[-FIRST_LINES:]
+        text.last_error, text.has_been_read = "", True
+        lines = [*text.lines, *answer] if text.appends_lines else answer
+        text.dropped_lines += max(0, len(lines) - INITIAL_LINE_COUNT)
+        text.lines = lines[-INITIAL_LINE_COUNT:]
 
     # The screen
 
     def _draw(self, canvas: Canvas) -> None:
-        screen = self._output.screen()
+        screen = self._output.measure_screen()
         width, height = screen.width or 80, screen.height or 24
         if self._state.page is Page.HELP:
-            lines = help_page(self._state, width=width, height=height)
-        elif (text := self._text) is not None:
-            title = f"{text.title}{text.trouble}"
-            if not text.lines and not text.trouble:
-                title += ": it has written nothing yet" if text.is_read else ": reading"
-            lines = text_page(title, self._state, self._seen(), width=width, height=height)
+            lines = render_help_page(self._state, width=width, height=height)
+        elif (text := self._text_page) is not None:
+            title = f"{text.title}{text.last_error}"
+            if not text.lines and not text.last_error:
+                title += ": it has written nothing yet" if text.has_been_read else ": reading"
+            lines = render_text_page(title, self._state, self._build_viewport(), width=width, height=height)
         else:
-            lines = members_page(
+            lines = render_members_page(
                 self._listing,
                 self._state,
-                heading=self._heading(),
-                now=self._shown.now,
+                heading=self._format_heading(),
+                now=self._status.now,
                 width=width,
                 height=height,
                 has_colours=screen.has_colours,
-                is_wide=self._output.form is Form.WIDE,
+                is_wide=self._output.form is OutputFormat.WIDE,
             )
-        canvas.show(lines, kept=self._last_page)
+        canvas.show(lines, render_final_text=self._render_final_page)
 
-    def _last_page(self) -> str:
-        """Return what stays in the terminal after the end."""
-        screen = self._output.screen()
-        return rendered(self._listing, self._output.form, width=screen.width, has_colours=screen.has_colours)
+    def _render_final_page(self) -> str:
+        """Return the text that stays in the terminal after `top` exits."""
+        screen = self._output.measure_screen()
+        return render_listing(self._listing, self._output.form, width=screen.width, has_colours=screen.has_colours)
 
-    def _heading(self) -> str:
-        waited_s = 0.0 if self._asked_at is None else time.monotonic() - self._asked_at
-        remark = self._trouble or f"every {self._every_s:g} s, sorted by {self._state.order.value} (keys w c m l n)"
-        if waited_s >= PATIENCE_S and not self._trouble:
+    def _format_heading(self) -> str:
+        waited_s = 0.0 if self._poll_started_at is None else time.monotonic() - self._poll_started_at
+        remark = (
+            self._last_error or f"every {self._interval_s:g} s, sorted by {self._state.order.value} (keys w c m l n)"
+        )
+        if waited_s >= SLOW_POLL_THRESHOLD_S and not self._last_error:
             remark = f"this is the last answer: the cluster has been silent for {waited_s:.0f} s"
-        return f"{clock_time(self._shown.now)}  {remark}"
+        return f"{format_clock_time(self._status.now)}  {remark}"
 
 
-def _give(cluster: str, command: Command, member: str, host: str) -> tuple[Goal, ...]:
-    """Send a command to a member, and return when it will be done.
+def _send_member_command(cluster: str, command: MemberCommand, member: str, host: str) -> tuple[Goal, ...]:
+    """Send a command to a member, and return the goals that show when it is done.
 
     Raises:
         QuaestorError: the member did not get it, or its host did not answer.
     """
-    directory = running_cluster(cluster)
-    view = ask_status(directory)[host]
+    directory = find_running_cluster(cluster)
+    view = fetch_host_views(directory)[host]
     if view.tree is None or not view.is_current:
-        raise OperationError(f"nothing was done, as it is on {why_not(view)}")
+        raise OperationError(f"nothing was done, as it is on {explain_unreachable_host(view)}")
     reply = send_command(directory, command, {host: (member,)}).get(host)
     if reply is None:
         raise OperationError(f"{host} does not answer, and may have got the command or not")
     if reply.unknown:
         raise OperationError("it is gone")
-    return goals_for(view.tree, reply.members, OUTCOMES[command], host=host)
+    return build_goals(view.tree, reply.members, WANTED_STATE_BY_COMMAND[command], host=host)
 
 
-def _added(log: MemberLog) -> list[str]:
+def _read_new_log_lines(log: MemberLogReader) -> list[str]:
     """Return the new lines of a log with their times, ready to be shown."""
-    return [f"{NOTHING if at is None else clock_time(at):8} {_shown(text)}" for at, text in log.added()]
+    return [
+        f"{NO_VALUE if at is None else format_clock_time(at):8} {_format_log_line(text)}"
+        for at, text in log.read_new_lines()
+    ]
 
 
-def _shown(text: bytes) -> str:
-    shown = shown_in_terminal(text[:LONGEST_LINE].decode(errors="replace"))
-    return shown + ELLIPSIS if len(text) > LONGEST_LINE else shown
+def _format_log_line(text: bytes) -> str:
+    line = sanitize_for_terminal(text[:MAX_LINE_BYTES].decode(errors="replace"))
+    return line + ELLIPSIS if len(text) > MAX_LINE_BYTES else line
 
 
-def _why(cluster: str, name: str, output: Output) -> list[str]:
+def _explain_member(cluster: str, name: str, output: OutputOptions) -> list[str]:
     """Return what `quaestor explain` shows of a member."""
     # Only this page needs it.
-    from quaestor_actors.operations.reports.explain import find_out
-    from quaestor_actors.operations.views.explain import ExplainedActor, explain_listing
+    from quaestor_actors.operations.reports.explain import fetch_explanation
+    from quaestor_actors.operations.views.explain import ActorExplanation, build_explain_listing
 
-    known = find_out(running_cluster(cluster), name)
-    if isinstance(known, ExplainedActor):
+    known = fetch_explanation(find_running_cluster(cluster), name)
+    if isinstance(known, ActorExplanation):
         return []
-    screen = output.screen()
-    listing = explain_listing(known, width=screen.width, is_wide=False)
-    text = rendered(listing, Form.TABLE, width=screen.width, has_colours=screen.has_colours)
-    return advice_first(text.split("\n"))
+    screen = output.measure_screen()
+    listing = build_explain_listing(known, width=screen.width, is_wide=False)
+    text = render_listing(listing, OutputFormat.TABLE, width=screen.width, has_colours=screen.has_colours)
+    return move_advice_to_top(text.split("\n"))

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import click
 
-from quaestor_actors.adapters.machine.user_name import user_name
+from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.cli.commands.apply import yes_option
-from quaestor_actors.cli.commands.control import wait_options
-from quaestor_actors.cli.commands.host_by_host import confirm, follow_change
+from quaestor_actors.cli.commands.control import add_wait_options
+from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation, follow_change
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.core.hosts.selector import named
-from quaestor_actors.operations.actions.trial import decide, to_abort, to_promote
-from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.core.hosts.selector import format_member_list
+from quaestor_actors.operations.actions.trial import prepare_abort, prepare_promotion, submit_decision
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 
 
 @click.command()
 @yes_option
-@wait_options
+@add_wait_options
 @cluster_option
 def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None) -> None:
     """Give the canaries' configuration to all members, and wait until they are serving with it.
@@ -29,22 +29,22 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
 
     Example: quaestor promote --yes
     """
-    directory = running_cluster(name)
-    decision = to_promote(directory)
+    directory = find_running_cluster(name)
+    decision = prepare_promotion(directory)
     change = decision.change
-    whom = named(decision.concerned) if decision.concerned else "no further member"
+    whom = format_member_list(decision.affected_members) if decision.affected_members else "no further member"
     click.echo(f"configuration {change.number} replaces {change.former} for {whom}")
-    for verb, members in (("starts", decision.added), ("stops", decision.removed)):
+    for action, members in (("starts", decision.added_members), ("stops", decision.removed_members)):
         if members:
-            click.echo(f"configuration {change.number} {verb} {named(members)}")
-    begun = decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
+            click.echo(f"configuration {change.number} {action} {format_member_list(members)}")
+    begun = submit_decision(directory, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
         follow_change(begun, directory.name, timeout_s)
 
 
 @click.command()
 @yes_option
-@wait_options
+@add_wait_options
 @cluster_option
 def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None) -> None:
     """Abort the trial of a configuration, and wait until the last good one is in force on all members.
@@ -56,11 +56,15 @@ def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None
 
     Example: quaestor abort --yes
     """
-    directory = running_cluster(name)
-    decision = to_abort(directory)
+    directory = find_running_cluster(name)
+    decision = prepare_abort(directory)
     change = decision.change
-    whom = named(decision.concerned) if decision.concerned else "no member, as none has taken it on yet"
+    whom = (
+        format_member_list(decision.affected_members)
+        if decision.affected_members
+        else "no member, as none has taken it on yet"
+    )
     click.echo(f"configuration {change.former} replaces {change.number} for {whom}")
-    begun = decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
+    begun = submit_decision(directory, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
         follow_change(begun, directory.name, timeout_s)

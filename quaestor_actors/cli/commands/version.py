@@ -9,8 +9,8 @@ from importlib import metadata
 
 import click
 
-from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
 
 _PACKAGES = (
     ("quaestor", "quaestor-actors"),
@@ -22,21 +22,21 @@ _PACKAGES = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Part:
-    """Quaestor, Python, a library or etcd."""
+class Component:
+    """A component whose version is shown: quaestor, Python, a library or etcd."""
 
     name: str
     version: str | None
-    """None: it is not installed."""
+    """The installed version; None if the component is not installed."""
 
 
-_COLUMNS: tuple[Column[Part], ...] = (
+_COLUMNS: tuple[Column[Component], ...] = (
     Column(title="PART", text=lambda one: one.name),
-    Column(title="VERSION", text=lambda one: one.version or "not installed", exact=lambda one: one.version or ""),
+    Column(title="VERSION", text=lambda one: one.version or "not installed", exact_text=lambda one: one.version or ""),
 )
 
 
-def _version(package: str) -> str | None:
+def _read_package_version(package: str) -> str | None:
     try:
         return metadata.version(package)
     except metadata.PackageNotFoundError:
@@ -56,20 +56,20 @@ def _find_etcd_version() -> str | None:
     return format_version(program.version) or "unknown"
 
 
-def version_listing() -> ShownList[Part]:
+def build_version_listing() -> OutputListing[Component]:
     """Return the versions: first quaestor, then Python, the libraries and etcd."""
-    first, *others = (Part(name=name, version=_version(package)) for name, package in _PACKAGES)
-    python = Part(name="python", version=platform.python_version())
-    parts = (first, python, *others, Part(name="etcd", version=_find_etcd_version()))
+    first, *others = (Component(name=name, version=_read_package_version(package)) for name, package in _PACKAGES)
+    python = Component(name="python", version=platform.python_version())
+    parts = (first, python, *others, Component(name="etcd", version=_find_etcd_version()))
     versions = {part.name.replace(" ", "_"): part.version for part in parts}
-    return ShownList(columns=_COLUMNS, rows=parts, document={"schemaVersion": SCHEMA_VERSION, "versions": versions})
+    return OutputListing(columns=_COLUMNS, rows=parts, document={"schemaVersion": SCHEMA_VERSION, "versions": versions})
 
 
 @click.command
-@output_options_of_constants
-def version(output: Output) -> None:
+@add_static_output_options
+def version(output: OutputOptions) -> None:
     """Show the versions of quaestor, Python, the libraries and etcd. Include them in bug reports.
 
     Example: quaestor version -o json
     """
-    output.show(version_listing)
+    output.show(build_version_listing)

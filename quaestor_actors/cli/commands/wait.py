@@ -8,22 +8,22 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.cli.options import Seconds, cluster_option
-from quaestor_actors.cli.shell_completion import selector_names
-from quaestor_actors.cli.terminal.following import TIMEOUT_S, progress_on_stderr
-from quaestor_actors.cli.terminal.progress_line import Progress
+from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.shell_completion import complete_selectors
+from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, create_stderr_progress
+from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import ask_status, running_cluster
+from quaestor_actors.operations.queries.hosts import fetch_host_views, find_running_cluster
 from quaestor_actors.operations.queries.selection import no_member
-from quaestor_actors.operations.waiting.goals import Blocker, WantedState, blocker_line
-from quaestor_actors.operations.waiting.polling import POLL_S
-from quaestor_actors.operations.waiting.waiting import look_at, report
-from quaestor_actors.transport.running_clusters import members_left_by
+from quaestor_actors.operations.waiting.goals import Blocker, WantedState, format_blocker_line
+from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout_report
+from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 
 
 @click.command()
-@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=selector_names)
+@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_selectors)
 @click.option(
     "--serving",
     "outcome",
@@ -37,8 +37,8 @@ from quaestor_actors.transport.running_clusters import members_left_by
 @click.option(
     "--timeout",
     "timeout_s",
-    type=Seconds(min=0, max=86400),
-    default=TIMEOUT_S,
+    type=SecondsParamType(min=0, max=86400),
+    default=DEFAULT_TIMEOUT_S,
     show_default=True,
     metavar="S",
     help="Exit with 124 after this many seconds.",
@@ -54,35 +54,37 @@ def wait(selectors: tuple[str, ...], outcome: str, timeout_s: float, name: str |
 
     Example: quaestor wait Worker --timeout 30
     """
-    progress = progress_on_stderr()
+    progress = create_stderr_progress()
     try:
-        _wait(selectors, WantedState(outcome), name, timeout_s, progress)
+        _wait_for_members(selectors, WantedState(outcome), name, timeout_s, progress)
     finally:
         progress.clear()
 
 
-def _wait(
-    selectors: tuple[str, ...], outcome: WantedState, name: str | None, timeout_s: float, progress: Progress
+def _wait_for_members(
+    selectors: tuple[str, ...], outcome: WantedState, name: str | None, timeout_s: float, progress: ProgressReporter
 ) -> None:
     deadline = time.monotonic() + timeout_s
     cluster: str | None = None
-    """The cluster, as soon as it has answered once."""
+    """The name of the cluster, as soon as it has answered once."""
     while True:
         left_s = deadline - time.monotonic()
         try:
-            directory = running_cluster(name)
-            blockers = _look(directory, selectors, outcome)
+            directory = find_running_cluster(name)
+            blockers = _poll_blockers(directory, selectors, outcome)
             cluster = directory.name
         except NotRunningError as error:
             # A cluster that has just been launched answers in a moment. One that has answered before is waited for in
-            # any case, because its members go on while its actors are replaced.
+            # any case, because its members keep running while its actors are replaced.
             if cluster is None and (outcome is WantedState.STOPPED or left_s <= 0):
                 raise
             left = (
-                members_left_by(os.environ, cluster) if cluster is not None and outcome is WantedState.STOPPED else None
+                find_orphans_of_cluster(os.environ, cluster)
+                if cluster is not None and outcome is WantedState.STOPPED
+                else None
             )
             if left:
-                # The error names the members that run on.
+                # The error names the members that keep running.
                 raise
             if left is not None:
                 return
@@ -91,21 +93,21 @@ def _wait(
             return
         if left_s <= 0:
             progress.clear()
-            click.echo(report(blockers, outcome, timeout_s), err=True)
+            click.echo(format_timeout_report(blockers, outcome, timeout_s), err=True)
             raise click.exceptions.Exit(ExitCode.TIMED_OUT)
-        progress.show(blocker_line(blockers), left_s=left_s, next_step=blockers[0].next_step)
-        time.sleep(min(POLL_S, left_s))
+        progress.show(format_blocker_line(blockers), left_s=left_s, next_step=blockers[0].next_step)
+        time.sleep(min(POLL_INTERVAL_S, left_s))
 
 
-def _look(directory: Path, selectors: tuple[str, ...], outcome: WantedState) -> tuple[Blocker, ...]:
+def _poll_blockers(directory: Path, selectors: tuple[str, ...], outcome: WantedState) -> tuple[Blocker, ...]:
     """Return the members and hosts for which the command still waits.
 
     Raises:
         ConflictError: a selector names no member.
         NotRunningError: the cluster does not answer.
     """
-    hosts = ask_status(directory)
-    look = look_at(hosts.values(), selectors, outcome, now=time.time())
-    if look.unknown:
-        raise no_member(directory.name, look.unknown, hosts)
-    return look.blockers
+    hosts = fetch_host_views(directory)
+    result = find_wait_blockers(hosts.values(), selectors, outcome, now=time.time())
+    if result.unknown_selectors:
+        raise no_member(directory.name, result.unknown_selectors, hosts)
+    return result.blockers

@@ -7,20 +7,20 @@ from pathlib import Path
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.shell_completion import service_names
-from quaestor_actors.cli.terminal.output_options import Output, output_options
-from quaestor_actors.operations.queries.hosts import fetch_status_in, running_cluster
-from quaestor_actors.operations.queries.xds_clients import xds_addresses
-from quaestor_actors.operations.reports.xds import xds_list
+from quaestor_actors.cli.shell_completion import complete_service_names
+from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
+from quaestor_actors.operations.queries.hosts import fetch_cluster_status, find_running_cluster
+from quaestor_actors.operations.queries.xds_clients import list_xds_addresses
+from quaestor_actors.operations.reports.xds import fetch_xds_listing
 from quaestor_actors.operations.views.status import ClusterStatus
-from quaestor_actors.transport.running_clusters import balancer_beside
+from quaestor_actors.transport.running_clusters import find_standalone_balancer
 
 
 @click.command()
-@click.argument("services", nargs=-1, metavar="[SERVICE]...", shell_complete=service_names)
+@click.argument("services", nargs=-1, metavar="[SERVICE]...", shell_complete=complete_service_names)
 @cluster_option
-@output_options
-def xds(services: tuple[str, ...], name: str | None, output: Output) -> None:
+@add_output_options
+def xds(services: tuple[str, ...], name: str | None, output: OutputOptions) -> None:
     """Show the xDS clients, such as gRPC clients and Envoy, and what each has received.
 
     A client is `current`, is `behind`, or `rejects` what it gets. A client is behind until it accepts the newest
@@ -29,13 +29,13 @@ def xds(services: tuple[str, ...], name: str | None, output: Output) -> None:
 
     Example: quaestor xds -w
     """
-    output.show(lambda: xds_list(*_cluster_with_xds(name), services))
+    output.show(lambda: fetch_xds_listing(*_find_xds_cluster(name), services))
 
 
-def _cluster_with_xds(name: str | None) -> tuple[Path, ClusterStatus]:
-    """Return the cluster, or the balancer that runs alone beside it, if only that one serves xDS."""
-    directory = running_cluster(name)
-    shown = fetch_status_in(directory)
-    if name is None and not xds_addresses(shown) and (alone := balancer_beside(directory)) is not None:
-        return alone, fetch_status_in(alone)
-    return directory, shown
+def _find_xds_cluster(name: str | None) -> tuple[Path, ClusterStatus]:
+    """Return the cluster, or the standalone balancer beside it if only that balancer serves xDS."""
+    directory = find_running_cluster(name)
+    status = fetch_cluster_status(directory)
+    if name is None and not list_xds_addresses(status) and (alone := find_standalone_balancer(directory)) is not None:
+        return alone, fetch_cluster_status(alone)
+    return directory, status

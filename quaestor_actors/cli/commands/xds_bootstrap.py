@@ -13,32 +13,37 @@ from typing import Any
 import click
 
 from quaestor_actors.cli.options import cluster_option, config_option, host_option
-from quaestor_actors.cli.server_options import parsed_address
-from quaestor_actors.core.hosts.near_names import listed
+from quaestor_actors.cli.server_options import parse_address
+from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.core.xds.bootstrap import (
-    agents_with_tls,
-    authorities_of_services,
-    control_plane,
-    grpc_bootstrap,
+    build_control_plane_target,
+    build_grpc_bootstrap,
     join_servers,
+    list_service_ca_files,
+    list_tls_agents,
 )
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.operations.queries.configuration import Reader, Reading, as_launched, read_leading
-from quaestor_actors.operations.views.envoy_bootstrap import envoy_bootstrap
-from quaestor_actors.util.paths import absolute
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    ConfigurationReading,
+    read_cluster_or_balancer,
+    read_like_launcher,
+)
+from quaestor_actors.operations.views.envoy_bootstrap import build_envoy_bootstrap
+from quaestor_actors.util.paths import make_absolute
 
-XDS = "xds: {port: 18000}"
+XDS_EXAMPLE = "xds: {port: 18000}"
 
 
-def _absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
-    """Return the absolute path of a file, whose links may be pointed at a renewed one later."""
-    return None if name is None else absolute(name)
+def _make_absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
+    """Return the absolute path of a file. Its links stay, as they may point at a renewed file later."""
+    return None if name is None else make_absolute(name)
 
 
-def _client_files(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give the verb the options for files on the client's machine; it gets them as the argument `tls`."""
+def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options for TLS files on the client's machine; the command gets them as `tls`."""
 
     @wraps(command)
     def with_files(
@@ -54,11 +59,11 @@ def _client_files(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(tls=tls, **others)
 
-    file = partial(click.option, callback=_absolute, type=click.Path(), metavar="FILE")
-    authorities = file("--ca-certificate", help="PEM file with the CA certificates that the client trusts.")
+    file = partial(click.option, callback=_make_absolute, type=click.Path(), metavar="FILE")
+    ca_option = file("--ca-certificate", help="PEM file with the CA certificates that the client trusts.")
     certificate = file("--client-certificate", help="PEM file with the client certificate.")
     key = file("--client-key", help="PEM file with the client's private key. Default: the certificate file.")
-    return authorities(certificate(key(with_files)))
+    return ca_option(certificate(key(with_files)))
 
 
 @click.command("xds-bootstrap")
@@ -69,7 +74,7 @@ def _client_files(command: Callable[..., Any]) -> Callable[..., Any]:
     metavar="HOST[:PORT]",
     help="Address at which the client reaches the balancer. Repeat it for several balancers, nearest first.",
 )
-@_client_files
+@_add_client_tls_options
 @click.option("--node", metavar="NAME", help="Name of the client in `quaestor xds`. Default: this machine's name.")
 @click.option(
     "--envoy",
@@ -109,51 +114,59 @@ def xds_bootstrap(
     """
     if is_for_envoy and is_for_java:
         raise click.UsageError("--envoy and --java exclude each other")
-    read = partial(as_launched, partial(read_leading, host=host), cluster=name)
-    reading = Reader(read, config_directory).result(may_lack=True)
-    balancer, spec = _with_xds(reading)
+    read = partial(read_like_launcher, partial(read_cluster_or_balancer, host=host), cluster=name)
+    reading = ConfigurationReader(read, config_directory).wait_for_result(allow_missing=True)
+    balancer, spec = _require_xds_specs(reading)
     if balancer.enforce_mutual_tls and tls.client_certificate is None:
         raise click.UsageError("the balancer asks clients for a certificate: name it with --client-certificate")
-    _say_what_services_need(reading.spec, tls)
-    plane = control_plane(reading.spec, balancer, spec, system_roots=_system_roots, own=tls)
-    servers = tuple(_server(each, spec.port) for each in addresses) or plane.servers
+    _warn_about_missing_tls_files(reading.spec, tls)
+    plane = build_control_plane_target(reading.spec, balancer, spec, system_roots=_find_system_roots, own=tls)
+    servers = tuple(_parse_server_address(each, spec.port) for each in addresses) or plane.servers
     plane = replace(plane, servers=servers, node=node or socket.gethostname())
     if is_for_envoy:
         # Only this form needs the library.
         import yaml
 
-        click.echo(yaml.safe_dump(envoy_bootstrap(plane), sort_keys=False), nl=False)
+        click.echo(yaml.safe_dump(build_envoy_bootstrap(plane), sort_keys=False), nl=False)
         return
     if len(servers) > 1 and (is_for_java or join_servers(plane) is None):
-        _say(
+        _print_warning(
             "a running client stays with the balancer that it has reached first; to let it change, "
             "give all balancers one DNS name, and name that with --address"
         )
-    click.echo(json.dumps(grpc_bootstrap(plane, joins_servers=not is_for_java), indent=2))
+    click.echo(json.dumps(build_grpc_bootstrap(plane, joins_servers=not is_for_java), indent=2))
 
 
-def _say_what_services_need(spec: ClusterSpec, own: ClientTls) -> None:
-    """Name, on standard error, what clients of services with TLS lack."""
-    asking = [agent.agent_type for agent in agents_with_tls(spec) if agent.tls.client_certificate is not None]
-    if asking and own.client_certificate is None:
-        _say(f"{listed(asking)} may ask clients for a certificate: name it with --client-certificate")
-    files = [file or "the system's" for file in authorities_of_services(spec)]
+def _warn_about_missing_tls_files(spec: ClusterSpec, own: ClientTls) -> None:
+    """Warn on standard error about the TLS files that clients of the services are missing."""
+    mutual_tls_agents = [
+        agent.agent_type for agent in list_tls_agents(spec) if agent.tls.client_certificate is not None
+    ]
+    if mutual_tls_agents and own.client_certificate is None:
+        _print_warning(
+            f"{format_name_list(mutual_tls_agents)} may ask clients for a certificate: "
+            "name it with --client-certificate"
+        )
+    files = [file or "the system's" for file in list_service_ca_files(spec)]
     if len(files) > 1 and own.ca_certificate_file is None:
-        _say(f"services have certificates of {listed(files)}: put all into one file, and name it with --ca-certificate")
+        _print_warning(
+            f"services have certificates of {format_name_list(files)}: put all into one file, "
+            "and name it with --ca-certificate"
+        )
 
 
-def _say(text: str) -> None:
+def _print_warning(text: str) -> None:
     click.echo(f"quaestor: {text}", err=True)
 
 
-def _system_roots() -> str | None:
+def _find_system_roots() -> str | None:
     # This module imports gRPC, which takes long.
-    from quaestor_actors.adapters.connections.tls import system_roots
+    from quaestor_actors.adapters.connections.tls import find_system_roots
 
-    return system_roots()
+    return find_system_roots()
 
 
-def _with_xds(reading: Reading) -> tuple[BalancerSpec, XdsSpec]:
+def _require_xds_specs(reading: ConfigurationReading) -> tuple[BalancerSpec, XdsSpec]:
     """Return the specifications of the balancer and of its control plane.
 
     Raises:
@@ -162,16 +175,16 @@ def _with_xds(reading: Reading) -> tuple[BalancerSpec, XdsSpec]:
     balancer = reading.spec.balancer
     if balancer is not None and balancer.xds is not None:
         return balancer, balancer.xds
-    if reading.lacking is not None:
+    if reading.prerequisite_error is not None:
         # This machine may lack the library for the key.
-        raise reading.lacking
-    path, what = "loadBalancerConfig.xds", f"missing; add `{XDS}` to loadBalancerConfig"
+        raise reading.prerequisite_error
+    path, what = "loadBalancerConfig.xds", f"missing; add `{XDS_EXAMPLE}` to loadBalancerConfig"
     if balancer is None:
-        path, what = "agents", f"no LoadBalancer runs on this host; add it, and `{XDS}` to loadBalancerConfig"
-    raise ConfigError((ConfigFault(file=str(reading.loaded[-1]), line=0, column=0, path=path, message=what),))
+        path, what = "agents", f"no LoadBalancer runs on this host; add it, and `{XDS_EXAMPLE}` to loadBalancerConfig"
+    raise ConfigError((ConfigFault(file=str(reading.loaded_files[-1]), line=0, column=0, path=path, message=what),))
 
 
-def _server(text: str, port: int) -> str:
-    """Return the address of a control plane that somebody has typed, with its port if that is left out."""
+def _parse_server_address(text: str, port: int) -> str:
+    """Return the control plane's address as the user typed it, with the default port if it has none."""
     has_port = text.rpartition(":")[2].isdigit()
-    return join_address(*parsed_address(text if has_port else f"{text}:{port}"))
+    return join_address(*parse_address(text if has_port else f"{text}:{port}"))

@@ -10,39 +10,39 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import UNKNOWN, TreeView
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.processes import is_stopped
-from quaestor_actors.adapters.output.member_output import log_path
-from quaestor_actors.adapters.output.output_file import is_removed
+from quaestor_actors.adapters.output.member_output import build_log_path
+from quaestor_actors.adapters.output.output_file import writes_to_removed_file
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import StateFile
-from quaestor_actors.core.diagnosis.problems import Finding, Severity, ending_command
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.hosts.selector import named
-from quaestor_actors.daemon.launcher.leftover_members import unconfigured_members
+from quaestor_actors.core.hosts.selector import format_member_list
+from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_members
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.disks import find_disk_errors
 from quaestor_actors.operations.queries.hosts import ask_root
-from quaestor_actors.transport.host_endpoint import COOKIE_NAME
+from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
 from quaestor_actors.transport.running_clusters import (
+    find_orphans_under,
+    find_unreachable_clusters,
+    format_launch_command,
+    get_owner_name,
     is_alive,
-    is_open,
-    launch_command,
-    members_without_cluster,
-    owner_of,
-    unreachable_clusters,
+    is_readable,
 )
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import UNCHECKED, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
-_FAILING = frozenset({"failed", "backing_off", "degraded"})
+_FAILING_STATES = frozenset({"failed", "backing_off", "degraded"})
 """The states of members that need help. Others change by themselves, or were asked for."""
-_NEARLY_ALL = 0.9
-"""Share of the allowed descriptors."""
+_DESCRIPTOR_ALERT_SHARE = 0.9
+"""The share of its descriptor limit from which a process is reported."""
 
 
-def of_clusters(base: Path) -> Iterator[Finding]:
-    """Yield the problems of all clusters that have a folder in `base`."""
+def check_clusters(base: Path) -> Iterator[Finding]:
+    """Yield the problems of all clusters that have a directory in `base`."""
     try:
         found = sorted(each for each in (base.iterdir() if base.is_dir() else ()) if each.is_dir())
     except PermissionError as error:
@@ -51,45 +51,45 @@ def of_clusters(base: Path) -> Iterator[Finding]:
             severity=Severity.ERROR,
             what=f"cannot read the runtime directory: {error.strerror}",
             where=str(base),
-            remedy=f"ask as {owner_of(base)}, who runs them, or name another directory in QUAESTOR_RUNTIME_DIR",
+            remedy=f"ask as {get_owner_name(base)}, who runs them, or name another directory in QUAESTOR_RUNTIME_DIR",
         )
         return
     # Other users check their own clusters.
-    directories = [each for each in found if is_open(each)]
-    lost = {each.directory: each for each in unreachable_clusters(base)}
-    for each in lost.values():
+    directories = [each for each in found if is_readable(each)]
+    unreachable = {each.directory: each for each in find_unreachable_clusters(base)}
+    for each in unreachable.values():
         yield Finding(
-            check="folder", severity=Severity.ERROR, what=each.what, where=str(each.directory), remedy=each.remedy
+            check="folder", severity=Severity.ERROR, what=each.problem, where=str(each.directory), remedy=each.remedy
         )
     for directory in directories:
-        if directory.absolute() in lost:
+        if directory.absolute() in unreachable:
             continue
-        yield from _of_files(directory)
+        yield from _check_disks_and_logs(directory)
         if is_alive(directory):
-            yield from _running(directory)
+            yield from _check_running_cluster(directory)
         else:
-            yield from _stale(directory)
-    for cluster, members in members_without_cluster(base).items():
-        if (base / cluster).absolute() not in lost:
+            yield from _check_stale_files(directory)
+    for cluster, members in find_orphans_under(base).items():
+        if (base / cluster).absolute() not in unreachable:
             yield Finding(
                 check="orphans",
                 severity=Severity.WARNING,
                 what=f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}",
                 where=str(base / cluster),
-                remedy=f"{launch_command(base / cluster)} adopts them; or stop them: "
-                f"{_down(base / cluster, '--members')}",
+                remedy=f"{format_launch_command(base / cluster)} adopts them; or stop them: "
+                f"{_format_down_command(base / cluster, '--members')}",
             )
 
 
-def _of_files(directory: Path) -> Iterator[Finding]:
+def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
     """Yield problems with the disks and output files of a cluster."""
-    logs = runtime_directory.logs_of(os.environ, directory)
+    logs = runtime_directory.find_log_directory(os.environ, directory)
     errors = find_disk_errors(directory)
-    for fault in errors:
+    for disk_error in errors:
         yield Finding(
             check="disk",
             severity=Severity.ERROR,
-            what=f"{fault}; members may fail, and their output is lost",
+            what=f"{disk_error}; members may fail, and their output is lost",
             where=directory.name,
             remedy="free some space, or mount the disk again; the cluster recovers by itself",
         )
@@ -97,8 +97,8 @@ def _of_files(directory: Path) -> Iterator[Finding]:
         return
     for file in sorted((directory / "agents").glob("*.json")):
         for member in StateFile(file).load().members.values():
-            output = log_path(logs, member.member_id)
-            if member.process is not None and is_removed(output, member.process):
+            output = build_log_path(logs, member.member_id)
+            if member.process is not None and writes_to_removed_file(output, member.process):
                 yield Finding(
                     check="logs",
                     severity=Severity.WARNING,
@@ -108,13 +108,13 @@ def _of_files(directory: Path) -> Iterator[Finding]:
                 )
 
 
-def _down(directory: Path, *options: str) -> str:
-    """Return the command that ends a cluster."""
+def _format_down_command(directory: Path, *options: str) -> str:
+    """Return the command line that stops a cluster."""
     return shlex.join(("quaestor", "down", *options, "--cluster", directory.name))
 
 
-def _stale(directory: Path) -> Iterator[Finding]:
-    files = [directory / name for name in (runtime_directory.SYSTEM_NAME, runtime_directory.ADMIN_PID_NAME)]
+def _check_stale_files(directory: Path) -> Iterator[Finding]:
+    files = [directory / name for name in (runtime_directory.SYSTEM_FILE_NAME, runtime_directory.ADMIN_PID_NAME)]
     stale = [file for file in files if file.exists()]
     stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_process(file)]
     for file in stale:
@@ -130,22 +130,22 @@ def _stale(directory: Path) -> Iterator[Finding]:
 def _has_process(file: Path) -> bool:
     members = StateFile(file).load().members.values()
     known = (member.process for member in members)
-    return any(one is not None and start_ticks(one.pid) == one.start_ticks for one in known)
+    return any(one is not None and read_start_ticks(one.pid) == one.start_ticks for one in known)
 
 
-def _running(directory: Path) -> Iterator[Finding]:
-    if runtime_directory.launcher_of(directory) is None:
+def _check_running_cluster(directory: Path) -> Iterator[Finding]:
+    if runtime_directory.find_launcher_pid(directory) is None:
         yield Finding(
             check="launcher",
             severity=Severity.WARNING,
             what=f"the launcher of {directory.name} was killed; its actors and members keep running",
             where=str(directory),
-            remedy=f"start it again: {launch_command(directory)}; or stop it: {_down(directory)}",
+            remedy=f"start it again: {format_launch_command(directory)}; or stop it: {_format_down_command(directory)}",
         )
     record = runtime_directory.read_system_record(directory)
-    cookie = Path(record.cookie_file) if record is not None and record.cookie_file else directory / COOKIE_NAME
+    cookie = Path(record.cookie_file) if record is not None and record.cookie_file else directory / COOKIE_FILE_NAME
     digits = os.environ.get(COOKIE_VARIABLE)
-    if digits is not None and cookie.exists() and _differs(cookie, digits):
+    if digits is not None and cookie.exists() and _has_different_cookie(cookie, digits):
         yield Finding(
             check="cookie",
             severity=Severity.ERROR,
@@ -162,7 +162,7 @@ def _running(directory: Path) -> Iterator[Finding]:
             what=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
             where=str(cookie),
             remedy="restore the cookie with which it was launched; or stop the cluster, and start it again: "
-            f"{_down(directory)}",
+            f"{_format_down_command(directory)}",
         )
     except OperationError as error:
         yield Finding(
@@ -171,40 +171,40 @@ def _running(directory: Path) -> Iterator[Finding]:
             what=str(error),
             where=str(cookie),
             remedy="restore the cookie with which it was launched, mode 600; or stop the cluster, and start it again: "
-            f"{_down(directory)}",
+            f"{_format_down_command(directory)}",
         )
     else:
-        yield from _of_replaced_cookie(directory, cookie)
-        yield from _unkept(directory, reply.tree)
-        yield from _of_descriptors(reply.tree)
-        yield from _suspended(reply.tree)
-        yield from _failing(directory, reply.tree)
+        yield from _check_replaced_cookie(directory, cookie)
+        yield from _check_orphans(directory, reply.tree)
+        yield from _check_descriptor_use(reply.tree)
+        yield from _check_suspended_members(reply.tree)
+        yield from _check_failing_members(directory, reply.tree)
         if reply.tree.xds_address is not None:
             # Most clusters serve no xDS.
-            from quaestor_actors.cli.doctor.xds import of_xds
+            from quaestor_actors.cli.doctor.xds import check_xds
 
-            yield from of_xds(directory)
+            yield from check_xds(directory)
 
 
-def _unkept(directory: Path, tree: TreeView) -> Iterator[Finding]:
+def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
     # The tree shows members of a removed agent until they have ended.
     known = {each.agent for each in tree.agents} | {each.member.rpartition("/")[0] for each in tree.members}
-    for name, pid in unconfigured_members(known, directory / "agents").items():
+    for name, pid in find_unconfigured_members(known, directory / "agents").items():
         yield Finding(
             check="orphans",
             severity=Severity.WARNING,
             what=f"{name} is running without a supervisor: its agent is no longer configured",
             where=f"pid {pid}",
-            remedy=f"stop it: {ending_command([pid])}; or configure its agent again",
+            remedy=f"stop it: {build_kill_command([pid])}; or configure its agent again",
         )
 
 
-def _failing(directory: Path, tree: TreeView) -> Iterator[Finding]:
+def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]:
     if unknown := [member.member for member in tree.members if member.state == UNKNOWN]:
         yield Finding(
             check="members",
             severity=Severity.ERROR,
-            what=f"the state of {named(unknown)} of {directory.name} is unknown: an actor does not answer",
+            what=f"the state of {format_member_list(unknown)} of {directory.name} is unknown: an actor does not answer",
             where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
         )
@@ -212,23 +212,26 @@ def _failing(directory: Path, tree: TreeView) -> Iterator[Finding]:
         yield Finding(
             check="members",
             severity=Severity.ERROR,
-            what=f"{named([each.member for each in waiting])} of {directory.name} cannot start: {waiting[0].reason}",
+            what=(
+                f"{format_member_list([each.member for each in waiting])} of {directory.name} cannot start: "
+                f"{waiting[0].reason}"
+            ),
             where=directory.name,
             remedy=f"see {shlex.join(('quaestor', 'explain', waiting[0].member, '--cluster', directory.name))}",
         )
-    failing = [member.member for member in tree.members if member.state in _FAILING]
+    failing = [member.member for member in tree.members if member.state in _FAILING_STATES]
     if failing:
         yield Finding(
             check="members",
             severity=Severity.ERROR,
-            what=f"{named(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}",
+            what=f"{format_member_list(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}",
             where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'status', '--cluster', directory.name))} says why, and what to do",
         )
 
 
-def _suspended(tree: TreeView) -> Iterator[Finding]:
-    """Yield the suspended members. The kernel still accepts their connections, so a check by TCP succeeds."""
+def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
+    """Yield a finding for each suspended member. The kernel accepts its connections, so TCP checks pass."""
     for member in tree.members:
         if member.pid is not None and is_stopped(member.pid):
             yield Finding(
@@ -240,10 +243,10 @@ def _suspended(tree: TreeView) -> Iterator[Finding]:
             )
 
 
-def _of_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
-    """Yield a cookie file of several hosts that no longer has the cookie in use."""
+def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
+    """Yield a finding if the hosts' shared cookie file no longer holds the cookie that is in use."""
     copy = directory / runtime_directory.COOKIE_COPY_NAME
-    if file.parent != directory and copy.exists() and _differs(file, copy.read_bytes().hex()):
+    if file.parent != directory and copy.exists() and _has_different_cookie(file, copy.read_bytes().hex()):
         yield Finding(
             check="cookie",
             severity=Severity.WARNING,
@@ -253,20 +256,20 @@ def _of_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
         )
 
 
-def _differs(file: Path, digits: str) -> bool:
+def _has_different_cookie(file: Path, digits: str) -> bool:
     try:
-        return load_secret(file, UNCHECKED) != bytes.fromhex(digits)
+        return load_secret(file, UNCHECKED_RULES) != bytes.fromhex(digits)
     except (OSError, ValueError):
         return True
 
 
-def _of_descriptors(tree: TreeView) -> Iterator[Finding]:
-    """Yield the actors and members that have nearly as many files and connections open as they may."""
+def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
+    """Yield a finding for each actor or member that is close to its limit of open descriptors."""
     actors = [(each.name, each.pid, "") for each in tree.actors]
     members = [(each.member, each.pid, each.member.rpartition("/")[0]) for each in tree.members]
     for name, pid, agent in (*actors, *members):
-        used, most = (0, 1) if pid is None else _descriptors(pid)
-        if used < _NEARLY_ALL * most:
+        used, most = (0, 1) if pid is None else _count_descriptors(pid)
+        if used < _DESCRIPTOR_ALERT_SHARE * most:
             continue
         yield Finding(
             check="descriptors",
@@ -279,7 +282,7 @@ def _of_descriptors(tree: TreeView) -> Iterator[Finding]:
         )
 
 
-def _descriptors(pid: int) -> tuple[int, int]:
+def _count_descriptors(pid: int) -> tuple[int, int]:
     """Return how many descriptors a process has open, and its limit."""
     try:
         used, (most, _) = (

@@ -1,4 +1,4 @@
-"""Problems with the surroundings of a configuration: ports, secrets, certificates, etcd, clocks, limits."""
+"""Checks what a configuration depends on: ports, secrets, certificates, etcd, clocks and limits."""
 
 from __future__ import annotations
 
@@ -14,109 +14,112 @@ import psutil
 
 from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
-from quaestor_actors.cli.doctor.etcd import of_endpoints
-from quaestor_actors.cli.doctor.etcd_risks import describe_open, find_risks
-from quaestor_actors.core.agent.known_programs import describe_risk
-from quaestor_actors.core.diagnosis.certificates import certificates_of
-from quaestor_actors.core.diagnosis.problems import Finding, Severity, of_certificate, of_descriptors
+from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
+from quaestor_actors.cli.doctor.etcd_risks import describe_open_addresses, find_risks
+from quaestor_actors.core.agent.known_programs import describe_successor_risk
+from quaestor_actors.core.diagnosis.certificates import list_certificates
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_certificate_expiry, check_descriptor_limit
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.etcd.agent import find_cookie_directory, find_etcd_agent
 from quaestor_actors.core.etcd.exposure import find_open_addresses
-from quaestor_actors.core.etcd.space import derive_rules
+from quaestor_actors.core.etcd.space import derive_space_rules
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import COOKIE_BYTES
-from quaestor_actors.transport.host_endpoint import endpoint_of
+from quaestor_actors.transport.host_endpoint import build_host_endpoint
 from quaestor_actors.util import ports
-from quaestor_actors.util.certificate_times import validity_of
+from quaestor_actors.util.certificate_times import read_validity
 from quaestor_actors.util.secret_file import (
-    ENV_FILE,
-    PASSWORD,
-    PRIVATE,
-    PRIVATE_KEY,
-    Rules,
+    ENV_FILE_RULES,
+    PASSWORD_RULES,
+    PRIVATE_KEY_RULES,
+    PRIVATE_RULES,
+    SecretFileRules,
     describe_failure,
     read_secret_file,
 )
 
-BALANCER = "the balancer"
+BALANCER_LABEL = "the balancer"
 
 
-def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
+def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     """Yield the problems that a cluster with this specification has or would have."""
     directory = base / spec.name
-    yield from _of_ports(spec, directory)
+    yield from _check_ports(spec, directory)
     if spec.has_other_hosts:
-        yield from _of_cookie(spec, directory)
-    yield from _of_secrets(spec)
-    yield from _of_certificates(spec)
-    yield from _of_receivers(spec, directory)
-    yield from _of_limits(spec, directory)
-    yield from _of_successors(spec)
-    yield from _of_etcds(spec, directory)
+        yield from _check_cookie(spec, directory)
+    yield from _check_secret_files(spec)
+    yield from _check_certificates(spec)
+    yield from _check_receivers(spec, directory)
+    yield from _check_resource_limits(spec, directory)
+    yield from _check_successor_risks(spec)
+    yield from _check_etcds(spec, directory)
     members = sum(len(agent.members) for agent in (*spec.agents, *spec.static_agents))
-    launcher = runtime_directory.launcher_of(directory)
+    launcher = runtime_directory.find_launcher_pid(directory)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     where = "this shell"
     if launcher is not None:
         _, most = resource.prlimit(launcher, resource.RLIMIT_NOFILE)
         where = f"launcher pid {launcher}"
-    if most != resource.RLIM_INFINITY and (found := of_descriptors(most, members=members, where=where)) is not None:
+    if (
+        most != resource.RLIM_INFINITY
+        and (found := check_descriptor_limit(most, members=members, where=where)) is not None
+    ):
         yield found
 
 
-def _of_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+def _check_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     configured = find_open_addresses(spec, os.environ)
     agent = find_etcd_agent(spec)
     # An etcd that the cluster itself runs starts with the cluster.
     if agent is not None and agent.executable and not runtime_directory.is_running(directory):
-        yield from describe_open(configured)
+        yield from describe_open_addresses(configured)
         return
     for store in spec.stores:
-        yield from of_endpoints(store.endpoints, store.tls if store.use_tls else None)
-        yield from find_risks(store, derive_rules(spec), configured=configured)
+        yield from check_etcd_endpoints(store.endpoints, store.tls if store.use_tls else None)
+        yield from find_risks(store, derive_space_rules(spec), configured_addresses=configured)
 
 
-def _of_successors(spec: ClusterSpec) -> Iterator[Finding]:
-    """Yield the databases and queues that may get a second process."""
+def _check_successor_risks(spec: ClusterSpec) -> Iterator[Finding]:
+    """Yield a finding for each database or queue that may get a second process."""
     for agent in spec.agents:
-        if (risk := describe_risk(agent)) is not None:
+        if (risk := describe_successor_risk(agent)) is not None:
             what, remedy = risk
             where = f"agent {agent.agent_type}"
             yield Finding(check="configuration", severity=Severity.WARNING, what=what, where=where, remedy=remedy)
 
 
-def _of_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    """Yield the limits of memory and processors that members do not have, or would not have."""
+def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield a finding for each memory or CPU limit that is not, or would not be, applied to members."""
     if not any(agent.has_limits for agent in spec.agents):
         return
-    launcher, agents = runtime_directory.launcher_of(directory), directory / "agents"
-    rights = limit_rights.rights_of(launcher or os.getpid(), agents)
-    hindered = limit_rights.hindered_limits(spec, rights, is_running=launcher is not None)
-    for each in (*hindered, *limit_rights.missing_limits(spec, rights, agents)):
+    launcher, agents = runtime_directory.find_launcher_pid(directory), directory / "agents"
+    rights = limit_rights.detect_cgroup_rights(launcher or os.getpid(), agents)
+    hindered = limit_rights.find_unenforceable_limits(spec, rights, is_running=launcher is not None)
+    for each in (*hindered, *limit_rights.find_missing_limits(spec, rights, agents)):
         yield Finding(check="limits", severity=Severity.WARNING, what=each.what, where=each.where, remedy=each.remedy)
 
 
-def _of_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    wanted = _wanted_ports(spec)
+def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    wanted = _list_listening_ports(spec)
     # The actors listen on one address; other hosts in this machine may use the port on others.
     actors_at: str | None = None
     if spec.has_other_hosts:
-        endpoint = endpoint_of(spec)
+        endpoint = build_host_endpoint(spec)
         actors_at = endpoint.interface.address
-        wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.port()))
-    own = {process.pid for process in processes.find_marked(f"{directory}/")}
-    admin = runtime_directory.running_admin(directory)
+        wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.choose_admin_port()))
+    own = {process.pid for process in processes.find_tagged_processes(f"{directory}/")}
+    admin = runtime_directory.find_running_admin(directory)
     for who, host, port in wanted:
         if not ports.is_taken(host, port):
             continue
         holder = ports.holder_of(port, address=host if host == actors_at else None)
-        if holder.pid is not None and _is_of_cluster(holder.pid, own | ({admin.pid} if admin else set())):
+        if holder.pid is not None and _belongs_to_cluster(holder.pid, own | ({admin.pid} if admin else set())):
             continue
         remedy = "end that process, or choose another port in the configuration"
         alone = directory.with_name(f"loadbalancer-{port}")
-        if who == BALANCER and runtime_directory.launcher_of(alone) is not None:
+        if who == BALANCER_LABEL and runtime_directory.find_launcher_pid(alone) is not None:
             end = f"quaestor down --cluster {alone.name}"
             remedy = f"that is `quaestor load-balancer`; stop it (`{end}`), or remove the agent LoadBalancer"
         yield Finding(
@@ -128,8 +131,8 @@ def _of_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         )
 
 
-def _wanted_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
-    """Return each port on which a cluster will listen, after its owner and the host name."""
+def _list_listening_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
+    """Return the owner, the host name and the number of each port on which a cluster will listen."""
     wanted = [
         (name, agent.host_name, agent.ports[number - 1])
         for agent in spec.agents
@@ -137,7 +140,7 @@ def _wanted_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
         for name, number in agent.members.items()
     ]
     if spec.balancer is not None:
-        wanted.append((BALANCER, spec.balancer.host_name, spec.balancer.port))
+        wanted.append((BALANCER_LABEL, spec.balancer.host_name, spec.balancer.port))
         if spec.balancer.xds is not None:
             wanted.append(("xds", spec.balancer.host_name, spec.balancer.xds.port))
         if spec.balancer.dns is not None:
@@ -149,13 +152,13 @@ def _wanted_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
     return wanted
 
 
-def _of_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     """Yield the reason if the cookie of several hosts is unusable; reading the configuration has checked its file."""
-    endpoint = endpoint_of(spec)
+    endpoint = build_host_endpoint(spec)
     # Reading the cookie removes it from the environment; --watch reads it again.
     digits = os.environ.get(COOKIE_VARIABLE)
     try:
-        endpoint.cookie(directory)
+        endpoint.obtain_cookie(directory)
     except OperationError as error:
         where = endpoint.cookie_file or f"{COOKIE_VARIABLE} in the environment"
         remedy = f"give all hosts the same {COOKIE_BYTES} random bytes"
@@ -165,14 +168,14 @@ def _of_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             os.environ[COOKIE_VARIABLE] = digits
 
 
-def _is_of_cluster(pid: int, own: set[int]) -> bool:
+def _belongs_to_cluster(pid: int, own: set[int]) -> bool:
     try:
         return bool({pid, os.getsid(pid), *(each.pid for each in psutil.Process(pid).parents())} & own)
     except (psutil.Error, ProcessLookupError):
         return False
 
 
-def _of_secrets(spec: ClusterSpec) -> Iterator[Finding]:
+def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
     # Several agents may share a file.
     files = {name: (what, rules) for name, what, rules in _list_secret_files(spec) if name is not None}
     etcd = find_etcd_agent(spec)
@@ -182,64 +185,69 @@ def _of_secrets(spec: ClusterSpec) -> Iterator[Finding]:
             file = read_secret_file(name, rules, max_bytes=0)
         except OSError as error:
             if not (isinstance(error, FileNotFoundError) and name == made_by_start):
-                yield _secret(f"{what}: {describe_failure(name, error)}", name)
+                yield _build_secret_finding(f"{what}: {describe_failure(name, error)}", name)
             continue
         mode = stat.S_IMODE(file.status.st_mode)
         # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.
         granted = stat.S_IRGRP if file.status.st_uid == 0 != os.geteuid() else 0
         if mode & 0o077 & ~granted:
-            yield _secret(f"{what} can be read or replaced by others (mode {mode:03o})", name)
+            yield _build_secret_finding(f"{what} can be read or replaced by others (mode {mode:03o})", name)
             continue
         for warning in file.warnings:
             flaw, _, remedy = warning.rpartition("; ")
             yield Finding(check="secrets", severity=Severity.WARNING, what=f"{what}: {flaw}", where=name, remedy=remedy)
 
 
-def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, Rules]]:
+def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, SecretFileRules]]:
     """Yield the paths of files with secrets, each with its purpose and its rules."""
     if spec.balancer is not None:
         # A certificate without a key beside it has the key in its own file.
-        yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY
+        yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY_RULES
     if spec.api is not None:
-        yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY
-        yield spec.api.tokens_file, "the tokens of the API", PRIVATE
-    yield from ((_key_of(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY) for agent in spec.agents)
+        yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY_RULES
+        yield spec.api.tokens_file, "the tokens of the API", PRIVATE_RULES
+    yield from (
+        (_get_private_key_file(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY_RULES)
+        for agent in spec.agents
+    )
     for store in spec.stores:
-        yield store.password_file, "the password for etcd", PASSWORD
-        yield _key_of(store.tls), "the key for etcd", PRIVATE_KEY
+        yield store.password_file, "the password for etcd", PASSWORD_RULES
+        yield _get_private_key_file(store.tls), "the key for etcd", PRIVATE_KEY_RULES
     # The other names are those of `{env:NAME}`.
     env_files = () if spec.origin is None else (name for name in spec.origin.secrets if name.startswith("/"))
-    yield from ((name, "envFile", ENV_FILE) for name in env_files)
+    yield from ((name, "envFile", ENV_FILE_RULES) for name in env_files)
 
 
-def _key_of(tls: ClientTls) -> str | None:
+def _get_private_key_file(tls: ClientTls) -> str | None:
     return tls.client_private_key_file or tls.client_certificate
 
 
-def _secret(what: str, file: str) -> Finding:
+def _build_secret_finding(what: str, file: str) -> Finding:
     remedy = f"chmod 600 {shlex.quote(file)}; its owner must be the user that runs the cluster"
     return Finding(check="secrets", severity=Severity.ERROR, what=what, where=file, remedy=remedy)
 
 
-def _of_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    """Yield those who should hear of incidents, and do not get their messages."""
+def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield a finding for each alert receiver that does not get its messages."""
     remedy = "fix that, and test it: quaestor notify --test"
     try:
-        letters = alert_file.load(runtime_directory.logs_of(os.environ, directory)).letters
+        pending_notifications = alert_file.load_alerts(
+            runtime_directory.find_log_directory(os.environ, directory)
+        ).pending_notifications
     except OperationError as error:
         yield Finding(check="alerts", severity=Severity.ERROR, what=str(error), where="notify", remedy=remedy)
         return
     for receiver in spec.notify:
-        if unsent := [each for each in letters.get(receiver.name, ()) if each.problem]:
+        if unsent := [each for each in pending_notifications.get(receiver.name, ()) if each.problem]:
             what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].problem}"
             where = f"clusterConfig.notify.{receiver.name}"
             yield Finding(check="alerts", severity=Severity.ERROR, what=what, where=where, remedy=remedy)
 
 
-def _of_certificates(spec: ClusterSpec) -> Iterator[Finding]:
+def _check_certificates(spec: ClusterSpec) -> Iterator[Finding]:
     """Yield the certificates of this cluster that have expired, will soon, or are not valid yet."""
-    for certificate, key in certificates_of(spec):
-        if (times := validity_of(certificate, key)) is None:
+    for certificate, key in list_certificates(spec):
+        if (times := read_validity(certificate, key)) is None:
             continue
-        if (found := of_certificate(*times, now=datetime.now(UTC), file=certificate)) is not None:
+        if (found := check_certificate_expiry(*times, now=datetime.now(UTC), file=certificate)) is not None:
             yield found

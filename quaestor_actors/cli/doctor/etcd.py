@@ -11,14 +11,14 @@ from email.utils import parsedate_to_datetime
 from itertools import starmap
 from typing import NamedTuple
 
-from quaestor_actors.adapters.connections.tls import client_context
-from quaestor_actors.core.diagnosis.problems import Finding, Severity, of_clock, of_etcd
+from quaestor_actors.adapters.connections.tls import load_client_context
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_clock_skew, check_etcd_version
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.errors import OperationError
 
 ANSWER_TIMEOUT_S = 2.0
 MAX_ANSWER_BYTES = 100_000
-HTTP_DATE_S = 1.0
+HTTP_DATE_PRECISION_S = 1.0
 """The precision of the `Date` in an HTTP answer."""
 
 
@@ -28,7 +28,7 @@ class _Voter(NamedTuple):
     has_started: bool
 
 
-def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) -> Iterator[Finding]:
+def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) -> Iterator[Finding]:
     """Yield the problems of an etcd.
 
     Args:
@@ -40,9 +40,9 @@ def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) ->
     for host, port in endpoints:
         where, began = join_address(host, port), time.time()
         try:
-            connection = _connection(host, port, tls)
+            connection = _open_connection(host, port, tls)
             try:
-                at, version = _time_and_version(connection)
+                at, version = _fetch_time_and_version(connection)
                 took_s = time.time() - began
                 voters = voters or _list_voters(connection)
             finally:
@@ -60,26 +60,26 @@ def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) ->
         if at is None:
             continue
         middle = began + took_s / 2
-        found = of_clock(middle - at, uncertainty_s=took_s / 2 + HTTP_DATE_S, where=where)
+        found = check_clock_skew(middle - at, uncertainty_s=took_s / 2 + HTTP_DATE_PRECISION_S, where=where)
         if found is not None:
             yield found
     for version, places in versions.items():
-        if (found := of_etcd(version, where=", ".join(places))) is not None:
+        if (found := check_etcd_version(version, where=", ".join(places))) is not None:
             yield found
     everywhere = ", ".join(starmap(join_address, endpoints))
     if unstarted := [each for each in voters if not each.has_started]:
-        yield from (_of_unstarted(each, where=everywhere) for each in unstarted)
+        yield from (_build_unstarted_finding(each, where=everywhere) for each in unstarted)
     elif voters and len(voters) % 2 == 0:
-        yield _of_even_number(len(voters), where=everywhere)
+        yield _build_even_count_finding(len(voters), where=everywhere)
 
 
-def _connection(host: str, port: int, tls: ClientTls | None) -> http.client.HTTPConnection:
+def _open_connection(host: str, port: int, tls: ClientTls | None) -> http.client.HTTPConnection:
     if tls is None:
         return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
-    return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=client_context(**asdict(tls)))
+    return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=load_client_context(**asdict(tls)))
 
 
-def _of_unstarted(member: _Voter, *, where: str) -> Finding:
+def _build_unstarted_finding(member: _Voter, *, where: str) -> Finding:
     return Finding(
         check="etcd",
         severity=Severity.WARNING,
@@ -89,7 +89,7 @@ def _of_unstarted(member: _Voter, *, where: str) -> Finding:
     )
 
 
-def _of_even_number(voters: int, *, where: str) -> Finding:
+def _build_even_count_finding(voters: int, *, where: str) -> Finding:
     survived = voters // 2 - 1
     return Finding(
         check="etcd",
@@ -100,7 +100,7 @@ def _of_even_number(voters: int, *, where: str) -> Finding:
     )
 
 
-def _time_and_version(connection: http.client.HTTPConnection) -> tuple[float | None, str]:
+def _fetch_time_and_version(connection: http.client.HTTPConnection) -> tuple[float | None, str]:
     """Return the clock and the version of a server, from an HTTP answer; the version is "" if the answer has none."""
     connection.request("GET", "/version")
     answer = connection.getresponse()

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from itertools import starmap
 
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
-from quaestor_actors.core.etcd.exposure import OPEN, REMEDY
-from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage
+from quaestor_actors.core.etcd.exposure import OPEN_ETCD_REMEDY, OPEN_ETCD_WARNING
+from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules, describe_shortage
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.util import running_code
@@ -17,16 +17,18 @@ from quaestor_actors.util import running_code
 TIMEOUT_S = 60.0
 
 
-def find_risks(store: StoreSpec, rules: SpaceRules | None, *, configured: Sequence[str] = ()) -> Iterator[Finding]:
+def find_risks(
+    store: StoreSpec, rules: SpaceRules | None, *, configured_addresses: Sequence[str] = ()
+) -> Iterator[Finding]:
     """Ask an etcd, and yield its risks.
 
     Args:
         store: the etcd.
         rules: for its space; None: that is not checked.
-        configured: the addresses that are open by the configuration; they count if none is observed.
+        configured_addresses: the addresses that are open by the configuration; they count if none is observed.
     """
     where = ", ".join(starmap(join_address, store.endpoints))
-    command = running_code.build_command("quaestor_actors.adapters.etcd.observation")
+    command = running_code.build_module_command("quaestor_actors.adapters.etcd.observation")
     question = pickle.dumps((store, rules))
     try:
         done = subprocess.run(command, input=question, capture_output=True, check=True, timeout=TIMEOUT_S)
@@ -37,21 +39,27 @@ def find_risks(store: StoreSpec, rules: SpaceRules | None, *, configured: Sequen
         yield Finding(
             check="etcd", severity=Severity.WARNING, what=what, where=where, remedy="correct that, and check again"
         )
-        yield from describe_open(configured)
+        yield from describe_open_addresses(configured_addresses)
         return
     addresses, space = pickle.loads(done.stdout)  # noqa: S301 - from its own child
-    yield from describe_open(addresses or configured)
+    yield from describe_open_addresses(addresses or configured_addresses)
     if space is not None and rules is not None:
-        yield from describe_space(space, describe_shortage(space, is_kept=rules.is_kept), where=where)
+        yield from describe_space(space, describe_shortage(space, is_managed=rules.is_managed), where=where)
 
 
-def describe_open(addresses: Sequence[str]) -> Iterator[Finding]:
+def describe_open_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield the problem if an etcd is open at some addresses."""
     if addresses:
-        yield Finding(check="etcd", severity=Severity.WARNING, what=OPEN, where=", ".join(addresses), remedy=REMEDY)
+        yield Finding(
+            check="etcd",
+            severity=Severity.WARNING,
+            what=OPEN_ETCD_WARNING,
+            where=", ".join(addresses),
+            remedy=OPEN_ETCD_REMEDY,
+        )
 
 
-def describe_space(space: Space | None, shortage: tuple[str, str] | None, *, where: str) -> Iterator[Finding]:
+def describe_space(space: DatabaseSpace | None, shortage: tuple[str, str] | None, *, where: str) -> Iterator[Finding]:
     """Yield the problem if the database of an etcd is full, or nearly."""
     if space is not None and shortage is not None:
         severity = Severity.ERROR if space.has_alarm else Severity.WARNING

@@ -9,21 +9,21 @@ from importlib import metadata
 from pathlib import Path
 
 import quaestor_actors
-from quaestor_actors.core.diagnosis.problems import Finding, Severity, of_version
-from quaestor_actors.operations.queries.restart_due import REPLACED, describe_restart, is_restart_due
-from quaestor_actors.transport.running_clusters import running_in
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_package_version
+from quaestor_actors.operations.queries.restart_due import CODE_REPLACED_MESSAGE, describe_restart, is_restart_due
+from quaestor_actors.transport.running_clusters import list_running_clusters
 
-_NEEDED = (
+_REQUIRED_VERSION_PATTERNS = (
     ("grpcio", r"GRPC_GENERATED_VERSION = '(\d+)\.(\d+)\.(\d+)"),
     ("protobuf", r"Domain\.PUBLIC,\s+(\d+),\s+(\d+),\s+(\d+),"),
 )
-"""The package, and where the generated code names the version that it needs."""
+"""The packages, each with the pattern that finds its required version in the generated code."""
 
 
-def of_installation() -> Iterator[Finding]:
+def check_installation() -> Iterator[Finding]:
     """Yield the libraries that are too old for the generated code, which would refuse to be imported."""
     rpc = Path(quaestor_actors.__file__).parent / "rpc"
-    for package, pattern in _NEEDED:
+    for package, pattern in _REQUIRED_VERSION_PATTERNS:
         for file in sorted(rpc.glob("*_pb2*.py")):
             if (needed := re.search(pattern, file.read_text(encoding="utf-8"))) is None:
                 continue
@@ -32,20 +32,22 @@ def of_installation() -> Iterator[Finding]:
             except metadata.PackageNotFoundError:
                 installed = None
             numbers = tuple(map(int, needed.groups()))
-            if (found := of_version(package, installed=installed, needed=numbers, where=str(rpc))) is not None:
+            if (
+                found := check_package_version(package, installed=installed, needed=numbers, where=str(rpc))
+            ) is not None:
                 yield found
                 break
 
 
-def of_running_code(base: Path) -> Iterator[Finding]:
-    """Yield the clusters in `base` under which the package was replaced."""
-    # `of_clusters` reports a directory that cannot be read.
-    for directory in running_in(base) if os.access(base, os.R_OK | os.X_OK) else ():
+def check_running_code(base: Path) -> Iterator[Finding]:
+    """Yield a finding for each cluster in `base` whose package was replaced while it runs."""
+    # `check_clusters` reports a directory that cannot be read.
+    for directory in list_running_clusters(base) if os.access(base, os.R_OK | os.X_OK) else ():
         if is_restart_due(directory):
             yield Finding(
                 check="restart",
                 severity=Severity.WARNING,
-                what=f"a restart of {directory.name} is due: {REPLACED}",
+                what=f"a restart of {directory.name} is due: {CODE_REPLACED_MESSAGE}",
                 where=str(directory),
                 remedy=describe_restart(directory),
             )

@@ -6,51 +6,58 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.adapters.machine.package_version import package_version
-from quaestor_actors.cli.doctor.etcd import of_endpoints
+from quaestor_actors.adapters.machine.package_version import get_package_version
+from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
 from quaestor_actors.cli.doctor.etcd_risks import describe_space, find_risks
-from quaestor_actors.cli.server_options import parsed_address
+from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
-from quaestor_actors.core.etcd.majority import majority_of, names
-from quaestor_actors.core.etcd.space import describe_built_in_shortage, is_full_refusal
+from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
+from quaestor_actors.core.etcd.space import describe_built_in_shortage, is_database_full_error
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.operations.queries.peers import ask_shown, folder
-from quaestor_actors.operations.views.peers import FOLLOWS, LEADS, UNKNOWN, GroupView, groups_of, has_elections
-from quaestor_actors.operations.views.peers_etcd import StoreView, store_of
+from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
+from quaestor_actors.operations.views.peers import (
+    ROLE_FOLLOWS,
+    ROLE_LEADS,
+    ROLE_UNKNOWN,
+    GroupView,
+    has_elections,
+    parse_groups,
+)
+from quaestor_actors.operations.views.peers_etcd import StoreView, parse_store
 from quaestor_actors.util.running_code import Installation
 
 
-def of_peers() -> Iterator[Finding]:
+def check_peers() -> Iterator[Finding]:
     """Yield the problems of the peers daemon, its groups, and their etcds."""
     try:
-        shown = ask_shown()
+        reply = fetch_daemon_status()
     except QuaestorError as error:
         yield Finding(
             check="peers",
             severity=Severity.ERROR,
             what=str(error),
-            where=folder(),
+            where=get_daemon_directory(),
             remedy="if it hangs, end it: services start the next one, and no leader changes",
         )
         return
-    if shown is None:
+    if reply is None:
         return
-    yield from of_version(shown, installed=package_version())
-    groups = groups_of(shown)
-    yield from of_groups(groups)
-    yield from of_machines(groups)
-    for store in shown["stores"]:
-        yield from _of_store(store)
+    yield from check_daemon_version(reply, installed=get_package_version())
+    groups = parse_groups(reply)
+    yield from check_groups(groups)
+    yield from check_machine_names(groups)
+    for store in reply["stores"]:
+        yield from _check_store(store)
 
 
-def of_version(shown: Mapping[str, Any], *, installed: str) -> Iterator[Finding]:
-    """Yield the problem if the daemon is of another version than this command, or its files were replaced."""
+def check_daemon_version(reply: Mapping[str, Any], *, installed: str) -> Iterator[Finding]:
+    """Yield a finding if the daemon's version differs from this command's, or its files were replaced."""
     what = first = ""
-    if shown["version"] != installed:
-        what = f"the peers daemon is quaestor {shown['version']}, and {installed} is installed"
-    elif (code := shown.get("code")) and Installation(*code).is_replaced():
+    if reply["version"] != installed:
+        what = f"the peers daemon is quaestor {reply['version']}, and {installed} is installed"
+    elif (code := reply.get("code")) and Installation(*code).is_replaced():
         what = f"{code[0]} was replaced or removed since the peers daemon started, and it still runs the previous code"
         first = "" if Path(code[0]).is_dir() else "install the package there again; then "
     if what:
@@ -58,15 +65,17 @@ def of_version(shown: Mapping[str, Any], *, installed: str) -> Iterator[Finding]
             check="peers",
             severity=Severity.WARNING,
             what=what,
-            where=f"pid {shown['pid']}",
-            remedy=f"{first}kill {shown['pid']}: services start the next one in their version, and no leader changes",
+            where=f"pid {reply['pid']}",
+            remedy=f"{first}kill {reply['pid']}: services start the next one in their version, and no leader changes",
         )
 
 
-def of_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
-    """Yield groups that nobody can lead, and groups with two leaders."""
+def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
+    """Yield a finding for each group that no member can lead, or that has two leaders."""
     for group in groups:
-        if has_elections(group) and all(peer.role not in {LEADS, FOLLOWS, UNKNOWN} for peer in group.peers):
+        if has_elections(group) and all(
+            peer.role not in {ROLE_LEADS, ROLE_FOLLOWS, ROLE_UNKNOWN} for peer in group.peers
+        ):
             yield Finding(
                 check="peers",
                 severity=Severity.WARNING,
@@ -74,7 +83,7 @@ def of_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
                 where=group.group,
                 remedy="start a member without `standby`",
             )
-    here = [group for group in groups if any(peer.is_here for peer in group.peers)]
+    here = [group for group in groups if any(peer.is_local for peer in group.peers)]
     for name in sorted({group.group for group in here}):
         stores = [group.store.name for group in here if group.group == name]
         if len(stores) > 1:
@@ -87,13 +96,13 @@ def of_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
             )
 
 
-def of_machines(groups: Sequence[GroupView]) -> Iterator[Finding]:
-    """Yield names that two machines have, so that people confuse their members."""
+def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
+    """Yield a finding for each name that two machines share, as people would confuse their members."""
     boots: dict[str, dict[str, str]] = {}
     for group in groups:
         for peer in group.peers:
-            if peer.boot:
-                boots.setdefault(peer.machine, {}).setdefault(peer.boot, f"{group.group}/{peer.identifier}")
+            if peer.boot_id:
+                boots.setdefault(peer.machine, {}).setdefault(peer.boot_id, f"{group.group}/{peer.identifier}")
     for machine, members in boots.items():
         if len(members) > 1:
             yield Finding(
@@ -105,15 +114,15 @@ def of_machines(groups: Sequence[GroupView]) -> Iterator[Finding]:
             )
 
 
-def _of_store(shown: Mapping[str, Any]) -> Iterator[Finding]:
-    """Yield the problems of an etcd. One that does not answer is not asked again."""
-    if shown["is_own"]:
-        yield from of_own_etcd(store_of(shown))
-    elif shown["trouble"]:
+def _check_store(store_document: Mapping[str, Any]) -> Iterator[Finding]:
+    """Yield the problems of an etcd. If the daemon reports that it does not answer, it is not queried."""
+    if store_document["is_own"]:
+        yield from check_built_in_etcd(parse_store(store_document))
+    elif store_document["trouble"]:
         remedy = "start etcd there, or correct the firewall in between; services continue by themselves"
-        yield _of_trouble(store_of(shown), remedy)
+        yield _build_store_error_finding(parse_store(store_document), remedy)
     else:
-        files = shown["tls"]
+        files = store_document["tls"]
         tls = None
         if files is not None:
             tls = ClientTls(
@@ -121,32 +130,39 @@ def _of_store(shown: Mapping[str, Any]) -> Iterator[Finding]:
                 client_certificate=files["cert"],
                 client_private_key_file=files["key"],
             )
-        endpoints = tuple(parsed_address(each) for each in shown["endpoints"])
-        yield from of_endpoints(endpoints, tls)
+        endpoints = tuple(parse_address(each) for each in store_document["endpoints"])
+        yield from check_etcd_endpoints(endpoints, tls)
         spec = StoreSpec(
             endpoints=endpoints,
             use_tls=tls is not None,
             tls=tls or ClientTls(),
-            user=shown.get("user"),
-            password_file=shown.get("password_file"),
+            user=store_document.get("user"),
+            password_file=store_document.get("password_file"),
         )
         yield from find_risks(spec, None)
 
 
-def of_own_etcd(store: StoreView) -> Iterator[Finding]:
+def check_built_in_etcd(store: StoreView) -> Iterator[Finding]:
     """Yield the problems of an etcd that the peers daemon keeps, alone or with other hosts."""
-    count, missing = len(store.hosts), names(each.address for each in store.lost) if store.lost else ""
-    if store.trouble:
-        # The address of this host has the number in the names of the files.
-        port = next((f"-{each.address.rpartition(':')[2]}" for each in store.hosts if each.is_here), "")
-        remedy = f"start a service on {missing}" if missing else f"{folder()}/etcd{port}.log may have the reason"
-        yield _of_trouble(store, remedy)
+    count, missing = (
+        len(store.hosts),
+        format_address_list(each.address for each in store.lost_hosts) if store.lost_hosts else "",
+    )
+    if store.last_error:
+        # The file names contain the port of this host's address.
+        port = next((f"-{each.address.rpartition(':')[2]}" for each in store.hosts if each.is_local), "")
+        remedy = (
+            f"start a service on {missing}"
+            if missing
+            else f"{get_daemon_directory()}/etcd{port}.log may have the reason"
+        )
+        yield _build_store_error_finding(store, remedy)
     elif missing:
         yield Finding(
             check="etcd",
             severity=Severity.WARNING,
-            what=f"{missing} {'does' if len(store.lost) == 1 else 'do'} not answer; {count - len(store.lost)} of "
-            f"{count} hosts are left, and {majority_of(count)} are needed",
+            what=f"{missing} {'does' if len(store.lost_hosts) == 1 else 'do'} not answer; "
+            f"{count - len(store.lost_hosts)} of {count} hosts are left, and {compute_majority(count)} are needed",
             where=store.name,
             remedy="start a service there, or name another host instead, in `hosts` of all services",
         )
@@ -162,14 +178,14 @@ def of_own_etcd(store: StoreView) -> Iterator[Finding]:
         )
 
 
-def _of_trouble(store: StoreView, remedy: str) -> Finding:
+def _build_store_error_finding(store: StoreView, remedy: str) -> Finding:
     what = "etcd does not answer, so groups get no new leader"
-    if is_full_refusal(store.trouble):
+    if is_database_full_error(store.last_error):
         what, remedy = "etcd is full, so no member can join", "make room; services continue by themselves"
     return Finding(
         check="etcd",
         severity=Severity.ERROR,
-        what=f"{what}: {store.trouble}",
+        what=f"{what}: {store.last_error}",
         where=store.name,
         remedy=remedy,
     )

@@ -13,8 +13,8 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import ask_root
 
 
-def of_xds(directory: Path) -> Iterator[Finding]:
-    """Yield the problems of the clients of one cluster on this host, whose root answers, and which serves xDS."""
+def check_xds(directory: Path) -> Iterator[Finding]:
+    """Yield the problems of the xDS clients of a local cluster whose root answers and that serves xDS."""
     try:
         reply = ask_root(directory, lambda request_id: XdsClientsRequest(request_id=request_id), XdsClientsReply)
     except NotRunningError as error:
@@ -27,10 +27,10 @@ def of_xds(directory: Path) -> Iterator[Finding]:
             remedy=f"{tree} shows the balancers, with their pids",
         )
     else:
-        yield from of_clients(reply.clients, directory.name)
+        yield from check_xds_clients(reply.clients, directory.name)
 
 
-def of_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Finding]:
+def check_xds_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Finding]:
     """Yield one problem for each rejected resource and its reason, and for each service without a location."""
     found: dict[tuple[Severity, str, str], list[str]] = {}
     for client in clients:

@@ -1,4 +1,4 @@
-"""Asking a cluster while the user goes on pressing keys: it may take seconds until it answers."""
+"""Runs queries in the background while the user keeps pressing keys: a cluster may take seconds to answer."""
 
 from __future__ import annotations
 
@@ -9,48 +9,48 @@ from typing import TypeVar
 
 from quaestor_actors.errors import QuaestorError
 
-Answer = TypeVar("Answer")
+T = TypeVar("T")
 
 
-class Background:
+class BackgroundRunner:
     """Calls functions in threads of their own, and passes their results on in the thread that owns this object."""
 
     def __init__(self, wake: Callable[[], None]) -> None:
-        """Call nothing yet; `wake` is called in another thread when there is something to deliver."""
+        """Take `wake`, which another thread calls whenever there is a result to deliver."""
         self._wake = wake
-        self._ready: SimpleQueue[Callable[[], None]] = SimpleQueue()
+        self._pending_callbacks: SimpleQueue[Callable[[], None]] = SimpleQueue()
 
-    def ask(self, question: Callable[[], Answer], then: Callable[[Answer | QuaestorError], None]) -> None:
-        """Call a function in the background, and `then` with its result or its error."""
-        Thread(target=self._ask, args=(question, then), daemon=True).start()
+    def submit(self, query: Callable[[], T], on_done: Callable[[T | QuaestorError], None]) -> None:
+        """Call a function in the background, and `on_done` with its result or its error."""
+        Thread(target=self._run_query, args=(query, on_done), daemon=True).start()
 
-    def _ask(self, question: Callable[[], Answer], then: Callable[[Answer | QuaestorError], None]) -> None:
+    def _run_query(self, query: Callable[[], T], on_done: Callable[[T | QuaestorError], None]) -> None:
         try:
-            answer = question()
-            self._ready.put(lambda: then(answer))
+            answer = query()
+            self._pending_callbacks.put(lambda: on_done(answer))
         except QuaestorError as error:
             known = error
-            self._ready.put(lambda: then(known))
+            self._pending_callbacks.put(lambda: on_done(known))
         except BaseException as error:  # noqa: BLE001 - it is raised where somebody sees it
-            self._ready.put(_raising(error))
+            self._pending_callbacks.put(_build_raiser(error))
         self._wake()
 
-    def deliver(self) -> None:
-        """Pass on the results that are there.
+    def deliver_results(self) -> None:
+        """Pass the finished results to their callbacks.
 
         Raises:
             BaseException: a function raised it, and it is no QuaestorError.
         """
         while True:
             try:
-                ready = self._ready.get_nowait()
+                ready = self._pending_callbacks.get_nowait()
             except Empty:
                 return
             ready()
 
 
-def _raising(error: BaseException) -> Callable[[], None]:
-    def raise_it() -> None:
+def _build_raiser(error: BaseException) -> Callable[[], None]:
+    def raise_error() -> None:
         raise error
 
-    return raise_it
+    return raise_error

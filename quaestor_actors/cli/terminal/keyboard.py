@@ -1,4 +1,4 @@
-"""The keys that a user presses in a terminal, apart from text that is pasted."""
+"""Reads the keys that a user presses in a terminal, and ignores pasted text."""
 
 from __future__ import annotations
 
@@ -13,17 +13,20 @@ import tty
 from collections.abc import Callable
 from typing import Any
 
-TOGETHER_S = 0.02
-"""Input that comes so soon after a letter or an escape belongs to it. A serial line needs 1 ms, and a user far more."""
-_READ_BYTES = 4096
-_LONGEST_KEY = 16
+KEY_SEQUENCE_TIMEOUT_S = 0.02
+"""The seconds within which further input belongs to the preceding character or escape.
 
-_PASTE_BEGINS = "\x1b[200~"
-_PASTED = re.compile(r"\x1b\[200~.*?\x1b\[201~", re.DOTALL)
-_KEY = re.compile(r"\x1b(?:\[[0-9;?]*(?:[@-~]|$)|O(?:[@-~]|$)|[^\[O\x1b]|)|.", re.DOTALL)
-"""A letter, a sequence of ECMA-48, or a letter with Alt."""
-_UNFINISHED = re.compile(r"\x1b(?:\[[0-9;?]*|O)?")
-_NAMES = {
+A serial line needs 1 ms between two characters, and a user far more.
+"""
+_READ_BYTES = 4096
+_MAX_KEY_LENGTH = 16
+
+_PASTE_START = "\x1b[200~"
+_PASTE_PATTERN = re.compile(r"\x1b\[200~.*?\x1b\[201~", re.DOTALL)
+_KEY_PATTERN = re.compile(r"\x1b(?:\[[0-9;?]*(?:[@-~]|$)|O(?:[@-~]|$)|[^\[O\x1b]|)|.", re.DOTALL)
+"""The pattern of one key: a character, an ECMA-48 sequence, or a character with Alt."""
+_PARTIAL_ESCAPE_PATTERN = re.compile(r"\x1b(?:\[[0-9;?]*|O)?")
+_KEY_NAMES = {
     **dict.fromkeys(("\x1b[A", "\x1bOA"), "up"),
     **dict.fromkeys(("\x1b[B", "\x1bOB"), "down"),
     **dict.fromkeys(("\x1b[D", "\x1bOD"), "left"),
@@ -36,32 +39,32 @@ _NAMES = {
 }
 
 
-def keys_in(text: str, more: Callable[[], str]) -> tuple[list[str], str]:
-    """Return the keys of a terminal's input, letters as they are and other keys by name, and what the next input needs.
+def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]:
+    """Split terminal input into keys (characters, or names of special keys) and the unparsed rest.
 
-    Different letters that come at once are text that was pasted, which must not command anything.
+    Different characters that arrive at once are pasted text, which must not trigger a command.
 
     Args:
         text: what has come.
-        more: waits for a moment, and returns what has come meanwhile; empty: nothing.
+        read_more: waits for a moment, and returns what has come meanwhile; empty: nothing.
     """
-    while _may_go_on(text) and (added := more()):
+    while _may_be_incomplete(text) and (added := read_more()):
         text += added
-    text = _PASTED.sub("", text)
-    text, begin, pasted = text.partition(_PASTE_BEGINS)
-    keys = _KEY.findall(text)
+    text = _PASTE_PATTERN.sub("", text)
+    text, begin, pasted = text.partition(_PASTE_START)
+    keys = _KEY_PATTERN.findall(text)
     is_text = len({key for key in keys if key.isprintable()}) > 1
     # The end of a pasted text may come in pieces, too.
-    return [] if is_text else [_NAMES.get(key, key) for key in keys], begin + pasted[-len(_PASTE_BEGINS) :]
+    return [] if is_text else [_KEY_NAMES.get(key, key) for key in keys], begin + pasted[-len(_PASTE_START) :]
 
 
-def _may_go_on(text: str) -> bool:
+def _may_be_incomplete(text: str) -> bool:
     """Return whether the last key may be the beginning of a longer one, or of a pasted text."""
-    end = text[-_LONGEST_KEY:]
-    last = _KEY.findall(end)[-1]
+    end = text[-_MAX_KEY_LENGTH:]
+    last = _KEY_PATTERN.findall(end)[-1]
     # A key that is held down comes again and again.
     is_held_down = len(end) > 1 and len(set(end)) == 1
-    return (len(last) == 1 or _UNFINISHED.fullmatch(last) is not None) and not is_held_down
+    return (len(last) == 1 or _PARTIAL_ESCAPE_PATTERN.fullmatch(last) is not None) and not is_held_down
 
 
 class Keyboard:
@@ -71,34 +74,34 @@ class Keyboard:
     """
 
     def __init__(self) -> None:
-        """Read nothing yet."""
-        self._input = sys.stdin.fileno()
-        self.is_there = os.isatty(self._input)
-        self._before: list[Any] | None = None
-        self._rest = ""
-        self._bell, self._button = os.pipe()
-        os.set_blocking(self._button, False)
+        """Create the keyboard without reading anything yet."""
+        self._input_fd = sys.stdin.fileno()
+        self.is_terminal = os.isatty(self._input_fd)
+        self._saved_attributes: list[Any] | None = None
+        self._unparsed_input = ""
+        self._wake_read_fd, self._wake_write_fd = os.pipe()
+        os.set_blocking(self._wake_write_fd, False)
 
     def begin(self) -> None:
-        """Take the keys one by one, and notice changes of the terminal's size."""
-        self._resized = signal.signal(signal.SIGWINCH, lambda *_: self.wake())
-        if self.is_there:
-            self._before = termios.tcgetattr(self._input)
-            tty.setcbreak(self._input, termios.TCSADRAIN)
+        """Switch the terminal to single keys, and watch for changes of its size."""
+        self._previous_resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.wake())
+        if self.is_terminal:
+            self._saved_attributes = termios.tcgetattr(self._input_fd)
+            tty.setcbreak(self._input_fd, termios.TCSADRAIN)
 
     def end(self) -> None:
-        """Leave the terminal as it was."""
-        signal.signal(signal.SIGWINCH, self._resized)
-        if self._before is not None:
-            # A terminal that was closed needs no care.
+        """Restore the terminal's settings and the previous resize handler."""
+        signal.signal(signal.SIGWINCH, self._previous_resize_handler)
+        if self._saved_attributes is not None:
+            # A terminal that was closed needs no restoring.
             with contextlib.suppress(termios.error):
-                termios.tcsetattr(self._input, termios.TCSADRAIN, self._before)
+                termios.tcsetattr(self._input_fd, termios.TCSADRAIN, self._saved_attributes)
 
     def wake(self) -> None:
-        """End the present `wait`, or the next one. Any thread may do so."""
-        # A full pipe wakes as well.
+        """Interrupt the current `wait`, or the next one. Any thread may call this."""
+        # A full pipe wakes the reader as well.
         with contextlib.suppress(BlockingIOError):
-            os.write(self._button, b"!")
+            os.write(self._wake_write_fd, b"!")
 
     def wait(self, timeout_s: float) -> list[str]:
         """Return the next keys; none after `timeout_s`, a change of the terminal's size, or `wake`.
@@ -106,22 +109,22 @@ class Keyboard:
         Raises:
             SystemExit: the terminal was closed.
         """
-        watched = [self._bell, self._input] if self.is_there else [self._bell]
+        watched = [self._wake_read_fd, self._input_fd] if self.is_terminal else [self._wake_read_fd]
         ready, _, _ = select.select(watched, [], [], max(0.0, timeout_s))
-        if self._bell in ready:
-            os.read(self._bell, _READ_BYTES)
-        if self._input not in ready:
+        if self._wake_read_fd in ready:
+            os.read(self._wake_read_fd, _READ_BYTES)
+        if self._input_fd not in ready:
             return []
-        keys, self._rest = keys_in(self._rest + self._read(), self._more)
+        keys, self._unparsed_input = parse_keys(self._unparsed_input + self._read(), self._read_more)
         return keys
 
-    def _more(self) -> str:
-        return self._read() if select.select([self._input], [], [], TOGETHER_S)[0] else ""
+    def _read_more(self) -> str:
+        return self._read() if select.select([self._input_fd], [], [], KEY_SEQUENCE_TIMEOUT_S)[0] else ""
 
     def _read(self) -> str:
         # The buffer of a text stream would hide keys from the next select.
         try:
-            typed = os.read(self._input, _READ_BYTES)
+            typed = os.read(self._input_fd, _READ_BYTES)
         except OSError:
             typed = b""
         if not typed:

@@ -1,4 +1,4 @@
-"""The options of every list: its form, its colours, and whether it is shown again and again."""
+"""The options of every listing: its format, its colours, and whether it is refreshed."""
 
 from __future__ import annotations
 
@@ -11,90 +11,97 @@ from typing import Any, TypeVar
 
 import click
 
-from quaestor_actors.cli.options import Seconds
-from quaestor_actors.cli.terminal.screen import ColourChoice, Screen, screen_of
-from quaestor_actors.operations.views.listing import Form, ShownList, rendered
+from quaestor_actors.cli.options import SecondsParamType
+from quaestor_actors.cli.terminal.screen import ColourChoice, Screen, inspect_screen
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
 
 Row = TypeVar("Row")
 
-OLDER_NAME = "text"
-"""The former name of the form `table`; `-o` still accepts it."""
+LEGACY_TABLE_NAME = "text"
+"""The previous name of the format `table`; `-o` still accepts it."""
 
 
-class FormType(click.Choice):  # type: ignore[type-arg]  # generic only in newer releases of click
-    """The forms, and the older name of `table`."""
+class OutputFormatType(click.Choice):  # type: ignore[type-arg]  # generic only in newer releases of click
+    """The click type of `-o`: the output formats, and the previous name of `table`."""
 
-    def __init__(self, *forms: Form) -> None:
+    def __init__(self, *forms: OutputFormat) -> None:
         super().__init__([form.value for form in forms], case_sensitive=False)
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Form:
-        """Return the form."""
-        return Form(super().convert(Form.TABLE.value if value == OLDER_NAME else value, param, ctx))
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> OutputFormat:
+        """Parse the name of an output format."""
+        return OutputFormat(
+            super().convert(OutputFormat.TABLE.value if value == LEGACY_TABLE_NAME else value, param, ctx)
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Output:
-    """The values of these options, and the functions that follow them."""
+class OutputOptions:
+    """The values of the output options, with the methods that print according to them."""
 
-    form: Form
+    form: OutputFormat
     colour: ColourChoice
     is_watched: bool = False
     interval_s: float = 0.0
 
-    def show(self, look: Callable[[], ShownList[Row]]) -> ShownList[Row]:
-        """Show a list once and return it, or show it again and again until Ctrl+C.
+    def show(self, fetch_listing: Callable[[], OutputListing[Row]]) -> OutputListing[Row]:
+        """Print a listing once and return it; with --watch, refresh it until Ctrl+C.
 
         Raises:
-            QuaestorError: from `look`.
+            QuaestorError: from `fetch_listing`.
         """
         if self.is_watched:
             # Only --watch needs this module.
             from quaestor_actors.cli.terminal.watch_mode import watch
 
-            watch(look, self.form, interval_s=self.interval_s, screen=self.screen)
-        listing = look()
-        screen = self.screen()
-        text = rendered(listing, self.form, width=screen.width, has_colours=screen.has_colours)
+            watch(fetch_listing, self.form, interval_s=self.interval_s, screen=self.measure_screen)
+        listing = fetch_listing()
+        screen = self.measure_screen()
+        text = render_listing(listing, self.form, width=screen.width, has_colours=screen.has_colours)
         if text:
             click.echo(text, color=screen.has_colours)
         if self.form.is_for_people:
-            for note in listing.notes:
-                click.echo(note, err=True)
+            for remark in listing.remarks:
+                click.echo(remark, err=True)
         return listing
 
-    def screen(self) -> Screen:
-        """Return the present size and colours of standard output."""
-        return screen_of(sys.stdout, self.colour, os.environ)
+    def measure_screen(self) -> Screen:
+        """Return the current size and colour support of standard output."""
+        return inspect_screen(sys.stdout, self.colour, os.environ)
 
 
-def output_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a verb the options; it gets their values as the argument `output`."""
-    return _form_options(_watch_options(_with_output(command)))
+def add_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the output options to a command, which gets their values as the argument `output`."""
+    return _add_format_options(_add_watch_options(_pass_output_options(command)))
 
 
-def output_options_of_constants(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a verb the options without --watch: its list does not change, or the verb follows changes itself."""
-    return _form_options(_with_output(command))
+def add_static_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the output options without --watch, for a command whose list is static or that watches itself."""
+    return _add_format_options(_pass_output_options(command))
 
 
-def _with_output(command: Callable[..., Any]) -> Callable[..., Any]:
+def _pass_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(command)
     def with_output(
-        *arguments: Any, form: Form, color: str, is_watched: bool = False, interval_s: float = 0.0, **others: Any
+        *arguments: Any,
+        form: OutputFormat,
+        color: str,
+        is_watched: bool = False,
+        interval_s: float = 0.0,
+        **others: Any,
     ) -> Any:
-        output = Output(form=form, colour=ColourChoice(color), is_watched=is_watched, interval_s=interval_s)
+        output = OutputOptions(form=form, colour=ColourChoice(color), is_watched=is_watched, interval_s=interval_s)
         return command(*arguments, output=output, **others)
 
     return with_output
 
 
-def _form_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_format_options(command: Callable[..., Any]) -> Callable[..., Any]:
     form = click.option(
         "-o",
         "--output",
         "form",
-        type=FormType(*Form),
-        default=Form.TABLE.value,
+        type=OutputFormatType(*OutputFormat),
+        default=OutputFormat.TABLE.value,
         show_default=True,
         help="Output format.",
     )
@@ -108,12 +115,12 @@ def _form_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return form(color(command))
 
 
-def _watch_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_watch_options(command: Callable[..., Any]) -> Callable[..., Any]:
     is_watched = click.option("-w", "--watch", "is_watched", is_flag=True, help="Refresh the output until Ctrl+C.")
     interval = click.option(
         "--interval",
         "interval_s",
-        type=Seconds(min=0.1, max=86400),
+        type=SecondsParamType(min=0.1, max=86400),
         default=2.0,
         show_default=True,
         metavar="S",

@@ -6,46 +6,46 @@ import shutil
 from datetime import datetime
 from typing import TextIO
 
-from quaestor_actors.operations.views.text import cut, printable
+from quaestor_actors.operations.views.text import escape_unprintable, truncate
 
-_CLEAR = "\r\x1b[K"
+_CLEAR_LINE = "\r\x1b[K"
 
 
-class Progress:
+class ProgressReporter:
     """Reports progress on standard error."""
 
-    def __init__(self, stream: TextIO, *, is_drawn: bool) -> None:
-        """Report to a stream; `is_drawn`: it is a terminal on which the line can be replaced."""
+    def __init__(self, stream: TextIO, *, updates_in_place: bool) -> None:
+        """Report to a stream; `updates_in_place`: it is a terminal on which the line can be replaced."""
         self._stream = stream
-        self._is_drawn = is_drawn
+        self._updates_in_place = updates_in_place
         self._last_change = ""
         self._is_dirty = False
 
     def show(self, change: str, *, left_s: float | None = None, next_step: str = "") -> None:
-        """Report the blocker of a command.
+        """Report what a command is waiting for.
 
         Args:
             change: gets a line of its own whenever it differs from the last one.
             left_s: the time until the command gives up; None: it never does.
             next_step: what happens next, and when. This and the time left change all the time.
         """
-        if self._is_drawn:
-            # A letter in the last column would wrap the line.
+        if self._updates_in_place:
+            # A character in the last column would wrap the line.
             width = shutil.get_terminal_size().columns - 1
             left = "" if left_s is None else f"{left_s:.0f} s left: "
-            text = printable(f"{left}{change}{f'; {next_step}' if next_step else ''}")
-            self._write(f"{_CLEAR}{cut(text, width)}")
+            text = escape_unprintable(f"{left}{change}{f'; {next_step}' if next_step else ''}")
+            self._write(f"{_CLEAR_LINE}{truncate(text, width)}")
             self._is_dirty = True
         elif change != self._last_change:
             now = datetime.now().astimezone()
-            self._write(f"{now:%H:%M:%S} {printable(change)}\n")
+            self._write(f"{now:%H:%M:%S} {escape_unprintable(change)}\n")
         self._last_change = change
 
     def clear(self) -> None:
         """Clear the line, so that other output can follow."""
         if self._is_dirty:
             self._is_dirty = False
-            self._write(_CLEAR)
+            self._write(_CLEAR_LINE)
 
     def _write(self, text: str) -> None:
         self._stream.write(text)

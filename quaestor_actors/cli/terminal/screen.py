@@ -15,22 +15,27 @@ from typing import TYPE_CHECKING, Any, Self, TextIO
 if TYPE_CHECKING:
     from quaestor_actors.cli.terminal.keyboard import Keyboard
 
-_USUAL_SIZE = os.terminal_size((80, 24))
+_DEFAULT_SIZE = os.terminal_size((80, 24))
 
-_ENTER = "\x1b[?1049h\x1b[H\x1b[J\x1b[?25l\x1b[?7l"
-"""Switch to the terminal's second screen, so that the first one stays as it was; clear it, as some terminals have only
-one; hide the cursor; clip long lines."""
-_LEAVE = "\x1b[H\x1b[J\x1b[?7h\x1b[?25h\x1b[?1049l"
-"""Clear the frame, for terminals without a second screen, and undo the rest."""
-_MARK_PASTED, _MARK_NOTHING = "\x1b[?2004h", "\x1b[?2004l"
-"""Have the terminal mark pasted text, so that it commands nothing. Those that cannot do so ignore this."""
-_HOME = "\x1b[H"
+_ENTER_ALTERNATE_SCREEN = "\x1b[?1049h\x1b[H\x1b[J\x1b[?25l\x1b[?7l"
+"""The escape sequence that switches to the alternate screen, so that the main screen stays as it was.
+
+It also clears the screen, as some terminals have only one, hides the cursor, and clips long lines.
+"""
+_LEAVE_ALTERNATE_SCREEN = "\x1b[H\x1b[J\x1b[?7h\x1b[?25h\x1b[?1049l"
+"""The sequence that undoes `_ENTER_ALTERNATE_SCREEN`. It clears the frame, for terminals with only one screen."""
+_BRACKETED_PASTE_ON, _BRACKETED_PASTE_OFF = "\x1b[?2004h", "\x1b[?2004l"
+"""The sequences that turn bracketed paste on and off, so that pasted text triggers no command.
+
+Terminals without bracketed paste ignore them.
+"""
+_CURSOR_HOME = "\x1b[H"
 _CLEAR_LINE = "\x1b[K"
 _CLEAR_BELOW = "\x1b[J"
 
 
 class ColourChoice(StrEnum):
-    """What `--color` chooses."""
+    """The values that `--color` can choose."""
 
     AUTO = "auto"
     """Colours on a terminal, unless the environment has NO_COLOR or TERM is `dumb`."""
@@ -40,19 +45,19 @@ class ColourChoice(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Screen:
-    """The output of a command."""
+    """The size and the capabilities of a command's output stream."""
 
     is_terminal: bool
     width: int | None
-    """In cells; None: nothing is cut."""
+    """The width in terminal cells; None if nothing is cut."""
     height: int | None
     has_colours: bool
 
 
-def screen_of(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) -> Screen:
-    """Return the present properties of a stream; the size of a terminal may change at any time."""
+def inspect_screen(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) -> Screen:
+    """Return the current properties of a stream; the size of a terminal may change at any time."""
     is_terminal = stream.isatty()
-    size = _size_of(stream) if is_terminal else None
+    size = _read_terminal_size(stream) if is_terminal else None
     is_dumb = environ.get("TERM", "dumb") == "dumb"
     wants_colours = is_terminal and not is_dumb and not environ.get("NO_COLOR")
     return Screen(
@@ -63,10 +68,10 @@ def screen_of(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) 
     )
 
 
-def _size_of(stream: TextIO) -> os.terminal_size:
+def _read_terminal_size(stream: TextIO) -> os.terminal_size:
     size = os.get_terminal_size(stream.fileno())
     # A serial console may report a size of 0.
-    return size if size.columns and size.lines else _USUAL_SIZE
+    return size if size.columns and size.lines else _DEFAULT_SIZE
 
 
 class Canvas:
@@ -76,7 +81,7 @@ class Canvas:
     """
 
     def __init__(self, stream: TextIO, keyboard: Keyboard | None = None) -> None:
-        """Draw nothing yet.
+        """Create the canvas without drawing anything yet.
 
         Args:
             stream: the terminal.
@@ -84,14 +89,14 @@ class Canvas:
         """
         self._stream = stream
         self._keyboard = keyboard
-        self._kept: Callable[[], str] = str
+        self._render_final_text: Callable[[], str] = str
         self._frame = ""
-        self._before: dict[int, Any] = {}
+        self._previous_handlers: dict[int, Any] = {}
 
-    def show(self, lines: Sequence[str], *, kept: Callable[[], str]) -> None:
-        """Replace the frame by lines that fill the terminal; at the end, the text of `kept` stays instead of them."""
-        # Clearing after a line that fills the terminal would take its last letter.
-        self._draw(_HOME + "\n".join(_CLEAR_LINE + line for line in lines), kept)
+    def show(self, lines: Sequence[str], *, render_final_text: Callable[[], str]) -> None:
+        """Replace the frame by lines that fill the terminal. On exit, the final text replaces them."""
+        # Clearing after a line that fills the terminal would erase its last character.
+        self._draw(_CURSOR_HOME + "\n".join(_CLEAR_LINE + line for line in lines), render_final_text)
 
     def draw(self, text: str, *, height: int, heading: str = "") -> None:
         """Replace the frame. Lines that do not fit the height are left out; the heading does not stay at the end."""
@@ -99,62 +104,66 @@ class Canvas:
         if len(lines) > height:
             lines = [*lines[: height - 1], f"({len(lines) - height + 1} more lines)"]
         # One write, without clearing first, does not flicker.
-        self._draw(_HOME + "\n".join(line + _CLEAR_LINE for line in lines) + _CLEAR_BELOW, lambda: text)
+        self._draw(_CURSOR_HOME + "\n".join(line + _CLEAR_LINE for line in lines) + _CLEAR_BELOW, lambda: text)
 
-    def _draw(self, frame: str, kept: Callable[[], str]) -> None:
-        self._frame, self._kept = frame, kept
+    def _draw(self, frame: str, render_final_text: Callable[[], str]) -> None:
+        self._frame, self._render_final_text = frame, render_final_text
         self._write(frame)
 
     def __enter__(self) -> Self:
-        handlers = {signal.SIGTERM: _leave, signal.SIGQUIT: _leave, signal.SIGTSTP: self._pause}
-        self._before = {number: signal.signal(number, handler) for number, handler in handlers.items()}
+        handlers = {
+            signal.SIGTERM: _exit_on_signal,
+            signal.SIGQUIT: _exit_on_signal,
+            signal.SIGTSTP: self._on_suspend_signal,
+        }
+        self._previous_handlers = {number: signal.signal(number, handler) for number, handler in handlers.items()}
         if self._keyboard is not None:
             self._keyboard.begin()
-        self._write(self._entering)
+        self._write(self._enter_sequence)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         # Users press Ctrl+C more than once. And a terminal that was closed shows nothing any more.
-        interrupted = signal.signal(signal.SIGINT, signal.SIG_IGN)
+        previous_sigint_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
         with contextlib.suppress(OSError):
-            self._write(self._leaving)
+            self._write(self._leave_sequence)
         if self._keyboard is not None:
             self._keyboard.end()
         with contextlib.suppress(OSError):
-            self._write(f"{kept}\n" if (kept := self._kept()) else "")
-        for number, handler in {**self._before, signal.SIGINT: interrupted}.items():
+            self._write(f"{final_text}\n" if (final_text := self._render_final_text()) else "")
+        for number, handler in {**self._previous_handlers, signal.SIGINT: previous_sigint_handler}.items():
             signal.signal(number, handler)
 
     @property
-    def _entering(self) -> str:
-        return _ENTER if self._keyboard is None else _ENTER + _MARK_PASTED
+    def _enter_sequence(self) -> str:
+        return _ENTER_ALTERNATE_SCREEN if self._keyboard is None else _ENTER_ALTERNATE_SCREEN + _BRACKETED_PASTE_ON
 
     @property
-    def _leaving(self) -> str:
-        return _LEAVE if self._keyboard is None else _MARK_NOTHING + _LEAVE
+    def _leave_sequence(self) -> str:
+        return _LEAVE_ALTERNATE_SCREEN if self._keyboard is None else _BRACKETED_PASTE_OFF + _LEAVE_ALTERNATE_SCREEN
 
-    def _pause(self, number: int, _frame: FrameType | None) -> None:
+    def _on_suspend_signal(self, number: int, _frame: FrameType | None) -> None:
         """Give the terminal back to the shell, and stop this process until the user continues it."""
         # The signal may have come while the stream was writing, which must not begin again meanwhile.
         descriptor = self._stream.fileno()
-        os.write(descriptor, self._leaving.encode())
+        os.write(descriptor, self._leave_sequence.encode())
         if self._keyboard is not None:
             self._keyboard.end()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
-        signal.signal(number, self._pause)
+        signal.signal(number, self._on_suspend_signal)
         if self._keyboard is not None:
             self._keyboard.begin()
             self._keyboard.wake()
-        os.write(descriptor, (self._entering + self._frame).encode())
+        os.write(descriptor, (self._enter_sequence + self._frame).encode())
 
     def _write(self, text: str) -> None:
         self._stream.write(text)
         self._stream.flush()
 
 
-def _leave(number: int, _frame: FrameType | None) -> None:
+def _exit_on_signal(number: int, _frame: FrameType | None) -> None:
     """End this process with an exception, so that the canvas restores the terminal."""
     sys.exit(128 + number)

@@ -1,4 +1,4 @@
-"""The screen of `quaestor top` in a terminal: what each key does, and the lines. Pure functions."""
+"""The screen of `quaestor top` in a terminal: key handling and rendering. Pure functions."""
 
 from __future__ import annotations
 
@@ -9,15 +9,27 @@ from enum import StrEnum
 from textwrap import wrap
 from typing import NamedTuple
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.core.hosts.selector import on_host
-from quaestor_actors.operations.views.listing import ShownList, drawn_line, table_lines
-from quaestor_actors.operations.views.text import ELLIPSIS, age, cut, printable, width_of, words
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.operations.views.listing import OutputListing, render_line, render_table
+from quaestor_actors.operations.views.text import (
+    ELLIPSIS,
+    escape_unprintable,
+    format_duration,
+    format_state,
+    measure_width,
+    truncate,
+)
 from quaestor_actors.operations.views.top import SortBy, TopRow
-from quaestor_actors.operations.views.wrapping import uncoloured, wrapped
+from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
-ORDERS = {"w": SortBy.WRONG, "c": SortBy.CPU, "m": SortBy.MEMORY, "l": SortBy.LOAD, "n": SortBy.NAME}
-COMMANDS = {"r": Command.RESTART, "s": Command.STOP, "a": Command.START, "d": Command.DRAIN}
+SORT_ORDERS_BY_KEY = {"w": SortBy.WRONG, "c": SortBy.CPU, "m": SortBy.MEMORY, "l": SortBy.LOAD, "n": SortBy.NAME}
+COMMANDS_BY_KEY = {
+    "r": MemberCommand.RESTART,
+    "s": MemberCommand.STOP,
+    "a": MemberCommand.START,
+    "d": MemberCommand.DRAIN,
+}
 
 HELP = """\
 ↑ ↓, j k     select a member; also page up, page down, home and end
@@ -35,20 +47,20 @@ LOAD   what the balancer knows: 0 idle, 1 full
 !      has failed within the last hour
 """
 
-LEAST_ROWS = 5
-"""Lines above the table, and below it, give way to so many of its rows."""
-MOST_LINES = 3
-"""Lines for the outcome of a command, or for a reason that is cut in the table."""
+MIN_TABLE_ROWS = 5
+"""The number of table rows for which the lines above and below the table give way."""
+MAX_FOOTER_LINES = 3
+"""The maximum number of lines for a command's outcome, or for a reason that the table cuts."""
 
-_ADVICE = "what to do"
+_ADVICE_TITLE = "what to do"
 _INVERSE, _NORMAL = "\x1b[7m", "\x1b[0m"
-_STEPS = {"up": -1, "k": -1, "down": 1, "j": 1}
-_PAGES = {"page up": -1, "b": -1, "page down": 1, " ": 1}
-_ENDS = {"home": -1, "g": -1, "end": 1, "G": 1}
-_BACK = frozenset({"q", "escape", "enter", "left"})
-_KEYS = ("↑↓ select", "enter log", "e why", "r restart", "s stop", "a start", "d drain", "? help", "q quit")
-_KEYS_OF_TEXT = ("↑↓ scroll", "end newest", "r restart", "s stop", "a start", "d drain", "q back")
-_FIRST_TO_GO = (
+_LINE_KEYS = {"up": -1, "k": -1, "down": 1, "j": 1}
+_PAGE_KEYS = {"page up": -1, "b": -1, "page down": 1, " ": 1}
+_JUMP_KEYS = {"home": -1, "g": -1, "end": 1, "G": 1}
+_BACK_KEYS = frozenset({"q", "escape", "enter", "left"})
+_MEMBER_KEY_HINTS = ("↑↓ select", "enter log", "e why", "r restart", "s stop", "a start", "d drain", "? help", "q quit")
+_TEXT_KEY_HINTS = ("↑↓ scroll", "end newest", "r restart", "s stop", "a start", "d drain", "q back")
+_HINT_DROP_ORDER = (
     "end newest",
     "↑↓ select",
     "↑↓ scroll",
@@ -59,27 +71,27 @@ _FIRST_TO_GO = (
     "r restart",
     "enter log",
 )
-"""The keys that a narrow terminal does not name."""
+"""The order in which a narrow terminal drops the key hints."""
 
 
 class Page(StrEnum):
-    """What fills the screen."""
+    """The pages that can fill the screen."""
 
     MEMBERS = "members"
     LOG = "log"
     """The last output of the selected member."""
     WHY = "why"
-    """What `quaestor explain` shows of it."""
+    """The output of `quaestor explain` for the selected member."""
     HELP = "help"
 
 
-class Wish(StrEnum):
-    """What a key asks for, apart from another picture."""
+class KeyEffect(StrEnum):
+    """The effect that a key has, apart from redrawing the screen."""
 
     NOTHING = "nothing"
-    END = "end"
+    QUIT = "end"
     COMMAND = "command"
-    """`TopState.command` for `TopState.selected`."""
+    """Send `TopState.pending_command` to `TopState.selected_member`."""
 
 
 class TextRow(NamedTuple):
@@ -87,148 +99,153 @@ class TextRow(NamedTuple):
 
     line: int
     part: int
-    """0 for the first row of a line."""
+    """The index of this row within its line; 0 for the first row."""
     text: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopState:
-    """What the user has chosen."""
+    """The state of the user interface: sort order, selection, page and pending command."""
 
     order: SortBy = SortBy.WRONG
-    selected: str | None = None
-    """A member, as an operator writes it; None: the first one."""
+    selected_member: str | None = None
+    """The name of the selected member, as an operator writes it; None: the first member."""
     page: Page = Page.MEMBERS
-    scrolled: tuple[int, int] | None = None
-    """The line and the part at the top of a text; None: its end is shown, also when lines are added."""
-    command: Command | None = None
-    """The user has chosen it, and is asked whether to go on."""
+    scroll_position: tuple[int, int] | None = None
+    """The line and the part at the top of a text page; None: the page follows the end of the text."""
+    pending_command: MemberCommand | None = None
+    """The command that the user has chosen and is asked to confirm."""
     message: str = ""
-    """What has become of the last command."""
-    is_settled: bool = True
-    """The message will not change any more, and the next key removes it."""
-    has_keys: bool = True
-    """Standard input is a terminal."""
+    """The progress or the outcome of the last command."""
+    is_message_final: bool = True
+    """Whether the message will no longer change, so that the next key removes it."""
+    has_keyboard: bool = True
+    """Whether standard input is a terminal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
-    """What is on the screen when a key is pressed."""
+class Viewport:
+    """The contents of the screen at the time when a key is pressed."""
 
     members: Sequence[str]
-    """In the order in which they are shown."""
+    """The names of the members, in the order in which they are shown."""
     rows: Sequence[TextRow] = ()
-    """Of the text, if the page is one."""
-    room: int = 1
-    """How many members or rows fit the screen."""
+    """The rows of the text, if the page shows a text."""
+    page_size: int = 1
+    """The number of members or rows that fit on the screen."""
 
 
-def name_of(row: TopRow) -> str:
+def format_row_name(row: TopRow) -> str:
     """Return the name of a member as an operator writes it."""
-    return on_host(row.member.member, row.host)
+    return qualify_with_host(row.member.member, row.host)
 
 
-def selected_of(state: TopState, members: Sequence[str]) -> str | None:
+def resolve_selection(state: TopState, members: Sequence[str]) -> str | None:
     """Return the selected member, or the first one if that is gone; None: there are no members."""
-    return state.selected if state.selected in members else next(iter(members), None)
+    return state.selected_member if state.selected_member in members else next(iter(members), None)
 
 
-def pressed(state: TopState, key: str, seen: Seen) -> tuple[TopState, Wish]:
-    """Return the state after a key, and what it asks for. A key is a letter, or has a name such as `page up`."""
-    if state.is_settled:
+def handle_key(state: TopState, key: str, viewport: Viewport) -> tuple[TopState, KeyEffect]:
+    """Return the new state and the effect of a key, which is a character or a name such as `page up`."""
+    if state.is_message_final:
         state = replace(state, message="")
-    if state.command is not None:
+    if state.pending_command is not None:
         # Any key but y leaves everything as it is: the question may come as a surprise.
-        return (state, Wish.COMMAND) if key == "y" else (replace(state, command=None), Wish.NOTHING)
+        return (state, KeyEffect.COMMAND) if key == "y" else (replace(state, pending_command=None), KeyEffect.NOTHING)
     match state.page:
         case Page.HELP:
-            return replace(state, page=Page.MEMBERS), Wish.NOTHING
-        case Page.LOG | Page.WHY if key in _BACK:
-            return replace(state, page=Page.MEMBERS, scrolled=None), Wish.NOTHING
-        case Page.LOG | Page.WHY if key not in COMMANDS:
-            return replace(state, scrolled=_scrolled(state, key, seen)), Wish.NOTHING
+            return replace(state, page=Page.MEMBERS), KeyEffect.NOTHING
+        case Page.LOG | Page.WHY if key in _BACK_KEYS:
+            return replace(state, page=Page.MEMBERS, scroll_position=None), KeyEffect.NOTHING
+        case Page.LOG | Page.WHY if key not in COMMANDS_BY_KEY:
+            return replace(state, scroll_position=_compute_scroll_position(state, key, viewport)), KeyEffect.NOTHING
         case Page.MEMBERS if key == "q":
-            return state, Wish.END
+            return state, KeyEffect.QUIT
         case Page.MEMBERS if key in {"?", "h"}:
-            return replace(state, page=Page.HELP), Wish.NOTHING
-        case Page.MEMBERS if key in ORDERS:
-            return replace(state, order=ORDERS[key]), Wish.NOTHING
-    return _with_member(state, key, seen), Wish.NOTHING
+            return replace(state, page=Page.HELP), KeyEffect.NOTHING
+        case Page.MEMBERS if key in SORT_ORDERS_BY_KEY:
+            return replace(state, order=SORT_ORDERS_BY_KEY[key]), KeyEffect.NOTHING
+    return _handle_member_key(state, key, viewport), KeyEffect.NOTHING
 
 
-def _with_member(state: TopState, key: str, seen: Seen) -> TopState:
+def _handle_member_key(state: TopState, key: str, viewport: Viewport) -> TopState:
     """Return the state after a key that concerns the selected member."""
-    selected = selected_of(state, seen.members) if state.page is Page.MEMBERS else state.selected
+    selected = resolve_selection(state, viewport.members) if state.page is Page.MEMBERS else state.selected_member
     if selected is None:
         return state
-    if key in COMMANDS:
-        return replace(state, selected=selected, command=COMMANDS[key])
+    if key in COMMANDS_BY_KEY:
+        return replace(state, selected_member=selected, pending_command=COMMANDS_BY_KEY[key])
     if key == "enter":
-        return replace(state, selected=selected, page=Page.LOG, scrolled=None)
+        return replace(state, selected_member=selected, page=Page.LOG, scroll_position=None)
     if key == "e":
-        return replace(state, selected=selected, page=Page.WHY, scrolled=(0, 0))
-    if step := _step(key, seen):
-        place = min(max(0, seen.members.index(selected) + step), len(seen.members) - 1)
-        return replace(state, selected=seen.members[place])
+        return replace(state, selected_member=selected, page=Page.WHY, scroll_position=(0, 0))
+    if step := _compute_step(key, viewport):
+        place = min(max(0, viewport.members.index(selected) + step), len(viewport.members) - 1)
+        return replace(state, selected_member=viewport.members[place])
     return state
 
 
-def _step(key: str, seen: Seen) -> int:
-    """Return how far a key moves; 0: it does not move."""
-    everything = len(seen.members) + len(seen.rows)
-    return _STEPS.get(key, 0) + _PAGES.get(key, 0) * max(1, seen.room - 1) + _ENDS.get(key, 0) * everything
+def _compute_step(key: str, viewport: Viewport) -> int:
+    """Return by how many rows a key moves the selection or the text; 0 for any other key."""
+    everything = len(viewport.members) + len(viewport.rows)
+    return (
+        _LINE_KEYS.get(key, 0)
+        + _PAGE_KEYS.get(key, 0) * max(1, viewport.page_size - 1)
+        + _JUMP_KEYS.get(key, 0) * everything
+    )
 
 
-def _scrolled(state: TopState, key: str, seen: Seen) -> tuple[int, int] | None:
-    last = max(0, len(seen.rows) - seen.room)
-    place = min(max(0, first_row(state, seen) + _step(key, seen)), last)
-    if not seen.rows or (place == last and state.page is Page.LOG):
+def _compute_scroll_position(state: TopState, key: str, viewport: Viewport) -> tuple[int, int] | None:
+    last = max(0, len(viewport.rows) - viewport.page_size)
+    place = min(max(0, find_top_row(state, viewport) + _compute_step(key, viewport)), last)
+    if not viewport.rows or (place == last and state.page is Page.LOG):
         return None
-    return seen.rows[place][:2]
+    return viewport.rows[place][:2]
 
 
-def first_row(state: TopState, seen: Seen) -> int:
-    """Return the place of the row at the top of a text."""
-    last = max(0, len(seen.rows) - seen.room)
-    return last if state.scrolled is None else min(last, bisect_left(seen.rows, state.scrolled))
+def find_top_row(state: TopState, viewport: Viewport) -> int:
+    """Return the index of the row at the top of a text page."""
+    last = max(0, len(viewport.rows) - viewport.page_size)
+    return last if state.scroll_position is None else min(last, bisect_left(viewport.rows, state.scroll_position))
 
 
-def text_rows(lines: Sequence[str], width: int, *, first: int = 0) -> list[TextRow]:
+def wrap_text_rows(lines: Sequence[str], width: int, *, first: int = 0) -> list[TextRow]:
     """Return the rows of a text; `first` is the number of its first line, if there were lines before that."""
     return [
         TextRow(number, part, text)
         for number, line in enumerate(lines, start=first)
-        for part, text in enumerate(wrapped(line, width))
+        for part, text in enumerate(wrap_coloured_line(line, width))
     ]
 
 
-def members_room(height: int) -> int:
+def compute_members_page_size(height: int) -> int:
     """Return how far a page key moves among the members."""
-    return max(1, height - LEAST_ROWS)
+    return max(1, height - MIN_TABLE_ROWS)
 
 
-def text_room(height: int) -> int:
-    """Return how many rows of a text fit the screen: the title, an empty line, the message and the keys are there."""
+def compute_text_page_size(height: int) -> int:
+    """Return how many text rows fit beside the title, an empty line, the message and the key hints."""
     return max(1, height - 4)
 
 
-def last_line(state: TopState, width: int) -> str:
-    """Return the question, or the keys that the user can press."""
-    if not state.has_keys:
-        return cut("Ctrl+C ends this", width)
-    if state.command is not None:
-        return f"{_INVERSE}{cut(f'{state.command.value} {state.selected}? y: yes, any other key: no', width)}{_NORMAL}"
+def render_bottom_line(state: TopState, width: int) -> str:
+    """Return the bottom line: the confirmation prompt, or the key hints."""
+    if not state.has_keyboard:
+        return truncate("Ctrl+C ends this", width)
+    if state.pending_command is not None:
+        question = f"{state.pending_command.value} {state.selected_member}? y: yes, any other key: no"
+        return f"{_INVERSE}{truncate(question, width)}{_NORMAL}"
     if state.page is Page.HELP:
-        return cut("any key: back to the members", width)
-    keys = list(_KEYS if state.page is Page.MEMBERS else _KEYS_OF_TEXT)
-    for key in _FIRST_TO_GO:
+        return truncate("any key: back to the members", width)
+    keys = list(_MEMBER_KEY_HINTS if state.page is Page.MEMBERS else _TEXT_KEY_HINTS)
+    for key in _HINT_DROP_ORDER:
         if len("  ".join(keys)) > width and key in keys:
             keys.remove(key)
-    return cut("  ".join(keys), width)
+    return truncate("  ".join(keys), width)
 
 
-def members_page(
-    listing: ShownList[TopRow],
+def render_members_page(
+    listing: OutputListing[TopRow],
     state: TopState,
     *,
     heading: str,
@@ -238,75 +255,83 @@ def members_page(
     has_colours: bool,
     is_wide: bool = False,
 ) -> list[str]:
-    """Return the lines of a screen with the members: as many as it has, the last one for the keys.
+    """Return the lines of the members page. They fill the screen, and the last one has the key hints.
 
     With `is_wide` all columns are there, and the terminal's edge cuts them.
     """
-    members = [name_of(row) for row in listing.rows]
-    selected = selected_of(state, members)
-    table = table_lines(listing.columns, listing.rows, width=None if is_wide else width, has_colours=has_colours)
+    members = [format_row_name(row) for row in listing.rows]
+    selected = resolve_selection(state, members)
+    table = render_table(listing.columns, listing.rows, width=None if is_wide else width, has_colours=has_colours)
     titles, *rows = table or [""]
-    foot = _wrapped_words(state.message, width)
+    foot = _wrap_footer(state.message, width)
     place = 0
     if selected is not None:
         place = members.index(selected)
-        plain = uncoloured(rows[place])
-        line = wrapped(plain, width)[0]
-        rows[place] = f"{_INVERSE}{line}{' ' * (width - width_of(line))}{_NORMAL}"
+        plain = strip_colours(rows[place])
+        line = wrap_coloured_line(plain, width)[0]
+        rows[place] = f"{_INVERSE}{line}{' ' * (width - measure_width(line))}{_NORMAL}"
         if (line != plain or line.endswith(ELLIPSIS)) and not foot:
-            foot = _reason(listing.rows[place], now, width)
+            foot = _format_full_reason(listing.rows[place], now, width)
     # The titles, an empty line above them, and the keys.
-    spare = height - 3 - min(len(rows), LEAST_ROWS)
-    foot = foot[: max(1 if state.message else 0, spare - len(listing.head) - 1)]
-    head = listing.head[: max(0, spare - len(foot) - 1)]
-    room = max(1, height - 3 - len(foot) - len(head) - 1)
-    first = max(0, min(place - room // 2, len(rows) - room))
-    shown = [wrapped(line, width)[0] for line in rows[first : first + room]]
-    if len(shown) < len(rows):
-        heading = f"{heading}; {first + 1}-{first + len(shown)} of {len(rows)} members"
-    top = [drawn_line(((line, None),), width=width, has_colours=False) for line in (heading, *head)]
-    return _filled([*top, "", wrapped(titles, width)[0], *shown], [*foot, last_line(state, width)], height)
-
-
-def _reason(row: TopRow, now: float, width: int) -> list[str]:
-    """Return all that the table has no room for."""
-    return _wrapped_words(f"{name_of(row)} {words(row.state)} for {age(now - row.since)}: {row.reason}", width)
-
-
-def _wrapped_words(text: str, width: int) -> list[str]:
-    """Return the first lines of a text; none if it is empty."""
-    return [cut(line, width) for line in wrap(printable(text), width)][:MOST_LINES]
-
-
-def text_page(title: str, state: TopState, seen: Seen, *, width: int, height: int) -> list[str]:
-    """Return the lines of a screen with a text about a member."""
-    first = first_row(state, seen)
-    rows = [row.text for row in seen.rows[first : first + seen.room]]
-    return _filled(
-        [cut(title, width), "", *rows],
-        [*(_wrapped_words(state.message, width) or [""]), last_line(state, width)],
+    spare = height - 3 - min(len(rows), MIN_TABLE_ROWS)
+    foot = foot[: max(1 if state.message else 0, spare - len(listing.header_lines) - 1)]
+    head = listing.header_lines[: max(0, spare - len(foot) - 1)]
+    page_size = max(1, height - 3 - len(foot) - len(head) - 1)
+    first = max(0, min(place - page_size // 2, len(rows) - page_size))
+    visible_lines = [wrap_coloured_line(line, width)[0] for line in rows[first : first + page_size]]
+    if len(visible_lines) < len(rows):
+        heading = f"{heading}; {first + 1}-{first + len(visible_lines)} of {len(rows)} members"
+    top = [render_line(((line, None),), width=width, has_colours=False) for line in (heading, *head)]
+    return _fill_screen(
+        [*top, "", wrap_coloured_line(titles, width)[0], *visible_lines],
+        [*foot, render_bottom_line(state, width)],
         height,
     )
 
 
-def advice_first(lines: list[str]) -> list[str]:
-    """Return the lines of `quaestor explain` with what to do above the events.
+def _format_full_reason(row: TopRow, now: float, width: int) -> list[str]:
+    """Return a member's state and full reason, which the table has cut."""
+    return _wrap_footer(
+        f"{format_row_name(row)} {format_state(row.state)} for {format_duration(now - row.since)}: {row.reason}", width
+    )
+
+
+def _wrap_footer(text: str, width: int) -> list[str]:
+    """Wrap a text, and return at most `MAX_FOOTER_LINES` lines of it; none if it is empty."""
+    return [truncate(line, width) for line in wrap(escape_unprintable(text), width)][:MAX_FOOTER_LINES]
+
+
+def render_text_page(title: str, state: TopState, viewport: Viewport, *, width: int, height: int) -> list[str]:
+    """Return the lines of a screen with a text about a member."""
+    first = find_top_row(state, viewport)
+    rows = [row.text for row in viewport.rows[first : first + viewport.page_size]]
+    return _fill_screen(
+        [truncate(title, width), "", *rows],
+        [*(_wrap_footer(state.message, width) or [""]), render_bottom_line(state, width)],
+        height,
+    )
+
+
+def move_advice_to_top(lines: list[str]) -> list[str]:
+    """Return the lines of `quaestor explain` with the advice moved above the events.
 
     A command leaves the end of its output on the screen, but a page shows its beginning.
     """
-    if _ADVICE not in lines:
+    if _ADVICE_TITLE not in lines:
         return lines
-    facts, advice = lines.index(""), lines.index(_ADVICE)
+    facts, advice = lines.index(""), lines.index(_ADVICE_TITLE)
     return [*lines[:facts], "", *lines[advice:], *lines[facts : advice - 1]]
 
 
-def help_page(state: TopState, *, width: int, height: int) -> list[str]:
+def render_help_page(state: TopState, *, width: int, height: int) -> list[str]:
     """Return the lines of a screen with all keys, and what the columns mean."""
-    return _filled([cut(line, width) for line in HELP.splitlines()], [last_line(state, width)], height)
+    return _fill_screen(
+        [truncate(line, width) for line in HELP.splitlines()], [render_bottom_line(state, width)], height
+    )
 
 
-def _filled(lines: list[str], below: list[str], height: int) -> list[str]:
-    """Return as many lines as the terminal has, the last ones at its end."""
+def _fill_screen(lines: list[str], below: list[str], height: int) -> list[str]:
+    """Pad or cut `lines` to the terminal's height, with `below` at the bottom."""
     below = below[-height:]
-    shown = lines[: height - len(below)]
-    return [*shown, *[""] * (height - len(below) - len(shown)), *below]
+    visible_lines = lines[: height - len(below)]
+    return [*visible_lines, *[""] * (height - len(below) - len(visible_lines)), *below]

@@ -1,4 +1,4 @@
-"""Shows a list again and again, until Ctrl+C."""
+"""Refreshes a listing at an interval, until Ctrl+C."""
 
 from __future__ import annotations
 
@@ -12,88 +12,102 @@ import click
 
 from quaestor_actors.cli.terminal.screen import Canvas, Screen
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.operations.queries.outage import Outage
-from quaestor_actors.operations.views.listing import Form, ShownList, drawn_line, rendered
+from quaestor_actors.operations.queries.outage import OutageReporter
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_line, render_listing
 
-Look = Callable[[], ShownList[Any]]
+ListingFetcher = Callable[[], OutputListing[Any]]
 
 
-def watch(look: Look, form: Form, *, interval_s: float, screen: Callable[[], Screen]) -> NoReturn:
+def watch(
+    fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], Screen]
+) -> NoReturn:
     """Show a list at each interval: in place on a terminal, elsewhere one list below the other.
 
     Args:
-        look: returns the list.
+        fetch_listing: returns the list.
         form: of the list; only the forms for people are drawn in place.
-        interval_s: from the end of one look to the next.
-        screen: returns the present size and colours of the output.
+        interval_s: from the end of one poll to the next.
+        screen: returns the current size and colours of the output.
 
     Raises:
-        QuaestorError: the first look failed. After a later failure, it tries again until a look succeeds.
+        QuaestorError: the first poll failed. After a later failure, it tries again until a poll succeeds.
         KeyboardInterrupt: Ctrl+C.
     """
-    first = look()
+    first = fetch_listing()
     if screen().is_terminal and form.is_for_people:
-        _watch_in_place(first, look, form, interval_s=interval_s, screen=screen)
-    _watch_below(first, look, form, interval_s=interval_s, screen=screen)
+        _watch_in_place(first, fetch_listing, form, interval_s=interval_s, screen=screen)
+    _watch_by_appending(first, fetch_listing, form, interval_s=interval_s, screen=screen)
 
 
 def _watch_in_place(
-    first: ShownList[Any], look: Look, form: Form, *, interval_s: float, screen: Callable[[], Screen]
+    first: OutputListing[Any],
+    fetch_listing: ListingFetcher,
+    form: OutputFormat,
+    *,
+    interval_s: float,
+    screen: Callable[[], Screen],
 ) -> NoReturn:
-    listing, trouble = first, ""
+    listing, last_error = first, ""
     with Canvas(sys.stdout) as canvas:
         while True:
             size = screen()
-            # A terminal with a letter in its last column would clear that letter with the rest of the line.
+            # A terminal with a character in its last column would clear that character with the rest of the line.
             width = None if size.width is None else size.width - 1
-            shown = _with_notes(rendered(listing, form, width=width, has_colours=size.has_colours), listing, width)
-            remark = trouble or f"every {interval_s:g} s, Ctrl+C ends this"
-            heading = drawn_line(((f"{_now()}  {remark}", None),), width=width, has_colours=False)
-            canvas.draw(shown, heading=heading, height=size.height or 0)
+            frame = _append_remarks(
+                render_listing(listing, form, width=width, has_colours=size.has_colours), listing, width
+            )
+            remark = last_error or f"every {interval_s:g} s, Ctrl+C ends this"
+            heading = render_line(((f"{_format_current_time()}  {remark}", None),), width=width, has_colours=False)
+            canvas.draw(frame, heading=heading, height=size.height or 0)
             time.sleep(interval_s)
             try:
-                listing, trouble = look(), ""
+                listing, last_error = fetch_listing(), ""
             except QuaestorError as error:
-                trouble = f"this is the last answer: {error}"
+                last_error = f"this is the last answer: {error}"
     raise AssertionError("only a signal ends the loop")
 
 
-def _watch_below(
-    first: ShownList[Any], look: Look, form: Form, *, interval_s: float, screen: Callable[[], Screen]
+def _watch_by_appending(
+    first: OutputListing[Any],
+    fetch_listing: ListingFetcher,
+    form: OutputFormat,
+    *,
+    interval_s: float,
+    screen: Callable[[], Screen],
 ) -> NoReturn:
-    outage = Outage(lambda: "it", _say)
-    listing: ShownList[Any] | None = first
+    outage = OutageReporter(lambda: "it", _print_with_time)
+    listing: OutputListing[Any] | None = first
     while True:
         if listing is not None:
-            outage.is_over()
+            outage.report_recovered()
             size = screen()
-            text = rendered(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
+            text = render_listing(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
             if form.is_for_people:
-                text = _with_notes(text, listing, size.width)
-            click.echo(_separated(text, form), color=size.has_colours)
+                text = _append_remarks(text, listing, size.width)
+            click.echo(_add_separator(text, form), color=size.has_colours)
         time.sleep(interval_s)
         try:
-            listing = look()
+            listing = fetch_listing()
         except QuaestorError as error:
             listing = None
-            outage.begins(str(error))
+            outage.report_down(str(error))
 
 
-def _with_notes(text: str, listing: ShownList[Any], width: int | None) -> str:
-    notes = (drawn_line(((note, None),), width=width, has_colours=False) for note in listing.notes)
-    return "\n".join((*([text] if text else []), *notes))
+def _append_remarks(text: str, listing: OutputListing[Any], width: int | None) -> str:
+    remarks = (render_line(((remark, None),), width=width, has_colours=False) for remark in listing.remarks)
+    return "\n".join((*([text] if text else []), *remarks))
 
 
-def _separated(text: str, form: Form) -> str:
-    """Return one of several lists: for people with the time, tables with an empty line; documents need neither."""
+def _add_separator(text: str, form: OutputFormat) -> str:
+    """Separate a listing from the next: with the time for people, an empty line for tables, else nothing."""
     if form.is_for_people:
         return f"{datetime.now().astimezone().isoformat(timespec='seconds')}\n{text}\n"
-    return f"{text}\n" if form is Form.TSV else text
+    return f"{text}\n" if form is OutputFormat.TSV else text
 
 
-def _now() -> str:
+def _format_current_time() -> str:
     return f"{datetime.now().astimezone():%H:%M:%S}"
 
 
-def _say(text: str) -> None:
-    click.echo(f"{_now()} {text}", err=True)
+def _print_with_time(text: str) -> None:
+    click.echo(f"{_format_current_time()} {text}", err=True)

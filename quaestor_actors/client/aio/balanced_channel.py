@@ -21,11 +21,11 @@ from weakref import WeakSet
 import grpc
 
 from quaestor_actors.client.aio.balancers import Balancers
-from quaestor_actors.client.aio.calls import FailedCall, ReadAhead
+from quaestor_actors.client.aio.calls import FailedCall, ReadAheadCall
 from quaestor_actors.client.balanced_channel import Options
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
+from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import ClientError
-from quaestor_actors.client.routing import LOOK_AGAIN_S, Ask, Attempts, Pace, Router, Try
+from quaestor_actors.client.routing import REDISCOVERY_DELAY_S, AskBalancer, CallTry, RetryBudget, Router, UsualDuration
 from quaestor_actors.client.service_location import ServiceLocation
 
 
@@ -60,42 +60,48 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
             return grpc.aio.insecure_channel(location.address, options=all_options, compression=compression)
         return grpc.aio.secure_channel(location.address, credentials, options=all_options, compression=compression)
 
-    connections = Connections(connect, idle_s=idle_s)
+    connections = ChannelPool(connect, idle_s=idle_s)
     router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
-    return _BalancedChannel(Caller(router, balancers, max_tries=max_tries), interceptors or ())
+    return _BalancedChannel(AsyncCaller(router, balancers, max_tries=max_tries), interceptors or ())
 
 
 class _BalancedChannel(grpc.aio.Channel):
-    """Calls start on `_entrance`, which never connects; its last interceptors make them on channels to locations."""
+    """A channel whose calls start on `_entry_channel`, which never connects. Interceptors send them to locations."""
 
-    def __init__(self, caller: Caller, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
+    def __init__(self, caller: AsyncCaller, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
         self._router = caller.router
         all_interceptors = [*interceptors, *_make_interceptors(caller)]
-        self._entrance = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
-        self._calls = _Calls()
+        self._entry_channel = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
+        self._calls = _LiveCalls()
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._calls, self._entrance.unary_unary(method), "unary_unary", serializers, named)
+        return _BalancedMethod(self._calls, self._entry_channel.unary_unary(method), "unary_unary", serializers, named)
 
     def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._calls, self._entrance.unary_stream(method), "unary_stream", serializers, named)
+        return _BalancedMethod(
+            self._calls, self._entry_channel.unary_stream(method), "unary_stream", serializers, named
+        )
 
     def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._calls, self._entrance.stream_unary(method), "stream_unary", serializers, named)
+        return _BalancedMethod(
+            self._calls, self._entry_channel.stream_unary(method), "stream_unary", serializers, named
+        )
 
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._calls, self._entrance.stream_stream(method), "stream_stream", serializers, named)
+        return _BalancedMethod(
+            self._calls, self._entry_channel.stream_stream(method), "stream_stream", serializers, named
+        )
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:  # noqa: FBT001, FBT002 - gRPC's signature
         if self._calls.is_closed:
             return grpc.ChannelConnectivity.SHUTDOWN
         if try_to_connect:
-            self._router.watch.use(time.monotonic())
+            self._router.watch.keep_active(time.monotonic())
         return self._router.watch.connectivity
 
     async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
         while self.get_state() is last_observed_state:
-            await _wait(LOOK_AGAIN_S, self._router.watch.next_update)
+            await _wait_for_future(REDISCOVERY_DELAY_S, self._router.watch.next_update)
 
     async def channel_ready(self) -> None:
         while (state := self.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
@@ -106,8 +112,8 @@ class _BalancedChannel(grpc.aio.Channel):
     async def close(self, grace: float | None = None) -> None:
         # Some calls may have no location yet, so the connections do not know all of them.
         await self._calls.close(grace)
-        await asyncio.gather(*(channel.close() for channel in self._router.connections.take_all()))
-        await self._entrance.close()
+        await asyncio.gather(*(channel.close() for channel in self._router.connections.close_and_remove_all()))
+        await self._entry_channel.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -118,97 +124,99 @@ class _BalancedChannel(grpc.aio.Channel):
         await self.close()
 
 
-class _Calls:
+class _LiveCalls:
     """The calls of a channel that somebody still refers to."""
 
     def __init__(self) -> None:
-        self.started = WeakSet[grpc.aio.Call]()
+        self.started_calls = WeakSet[grpc.aio.Call]()
         self.is_closed = False
 
     async def close(self, grace_s: float | None) -> None:
         """Refuse new calls, and cancel those that still run after this time."""
         self.is_closed = True
-        ends = [_watch_end(call) for call in self.started if grace_s and not call.done()]
+        ends = [_make_done_future(call) for call in self.started_calls if grace_s and not call.done()]
         if ends:
             await asyncio.wait(ends, timeout=grace_s)
-        for call in list(self.started):
+        for call in list(self.started_calls):
             call.cancel()
 
 
-def _watch_end(call: grpc.aio.Call) -> asyncio.Future[None]:
+def _make_done_future(call: grpc.aio.Call) -> asyncio.Future[None]:
     end = asyncio.get_running_loop().create_future()
     call.add_done_callback(lambda _: end.set_result(None))
     return end
 
 
-class _Method:
-    """A method of any kind: gRPC's multi-callable."""
+class _BalancedMethod:
+    """The callable for a method of any kind, like gRPC's multi-callable."""
 
     def __init__(
-        self, calls: _Calls, entrance: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]
+        self, calls: _LiveCalls, entry_method: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]
     ) -> None:
         self._calls = calls
-        self._entrance = entrance
+        self._entry_method = entry_method
         self._kind = kind
         self._serializers = serializers
-        self._named = named
+        self._keyword_arguments = named
 
     def __call__(self, *request: Any, compression: grpc.Compression | None = None, **options: Any) -> Any:
         if self._calls.is_closed:
             raise grpc.aio.UsageError("Channel is closed.")
         # The call's task copies the context.
-        token = _STARTING.set(_Starting(self, compression))
+        token = _CALL_CONTEXT.set(_CallContext(self, compression))
         try:
-            call = self._entrance(*request, **options)
+            call = self._entry_method(*request, **options)
         finally:
-            _STARTING.reset(token)
-        self._calls.started.add(call)
+            _CALL_CONTEXT.reset(token)
+        self._calls.started_calls.add(call)
         timeout_s = options.get("timeout")
         # gRPC leaves this method out of intercepted calls.
-        call.time_remaining = partial(_find_remaining, None if timeout_s is None else time.monotonic() + timeout_s)
+        call.time_remaining = partial(_compute_remaining_s, None if timeout_s is None else time.monotonic() + timeout_s)
         return call
 
     def bind(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:
         """Return gRPC's own callable on a channel, by the name that the interceptors have passed on."""
         text = name.decode() if isinstance(name, bytes) else name
-        return getattr(channel, self._kind)(text, *self._serializers, **self._named)
+        return getattr(channel, self._kind)(text, *self._serializers, **self._keyword_arguments)
 
 
-class _Starting(NamedTuple):
-    """What gRPC does not tell the interceptors of a call."""
+class _CallContext(NamedTuple):
+    """The method and compression of a call, which gRPC does not pass to interceptors."""
 
-    method: _Method
+    method: _BalancedMethod
     compression: grpc.Compression | None
 
 
-_STARTING = ContextVar[_Starting]("starting")
+_CALL_CONTEXT = ContextVar[_CallContext]("starting")
 
 
-def _find_remaining(deadline: float | None) -> float | None:
+def _compute_remaining_s(deadline: float | None) -> float | None:
     return None if deadline is None else max(0.0, deadline - time.monotonic())
 
 
-class Caller:
+class AsyncCaller:
     """Makes the calls at the locations that the router chooses."""
 
     def __init__(self, router: Router[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
-        """Limit the tries of calls without a stream of requests."""
+        """Take the router, the balancers, and the limit on tries for calls without a stream of requests."""
         self.router = router
         self._balancers = balancers
         self._max_tries = max_tries
-        self._paces: defaultdict[str | bytes, Pace] = defaultdict(Pace)
-        self._ending: set[asyncio.Task[None]] = set()
+        self._durations_by_method: defaultdict[str | bytes, UsualDuration] = defaultdict(UsualDuration)
+        self._cleanup_tasks: set[asyncio.Task[None]] = set()
 
-    async def unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
-        """Return the call once it has ended."""
-        attempts = _make_attempts(details, max_tries=self._max_tries, pace=self._paces[details.method])
+    async def call_unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
+        """Make a unary call, with retries, and return it once it has ended."""
+        attempts = _make_attempts(
+            details, max_tries=self._max_tries, usual_duration=self._durations_by_method[details.method]
+        )
         while True:
             try:
                 attempt, code = await self._route(attempts), None
             except ClientError as error:
                 return FailedCall(error)
             try:
-                call = _start(details, attempt, attempts, request)
+                call = _start_try(details, attempt, attempts, request)
                 await call
             except grpc.aio.AioRpcError as error:
                 code = error.code()
@@ -218,9 +226,9 @@ class Caller:
                 code = grpc.StatusCode.OK
                 return call
             finally:
-                self.router.end(attempt, code, attempts.pace)
+                self.router.end_try(attempt, code, attempts.usual_duration)
 
-    async def unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
+    async def call_unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Return the call when a server has sent something, or it has ended."""
         attempts = _make_attempts(details, max_tries=self._max_tries)
         while True:
@@ -230,16 +238,16 @@ class Caller:
                 return FailedCall(error)
             try:
                 # Without any metadata, it is not known yet whether a server has answered.
-                return call if await call.initial_metadata() else ReadAhead(call, [await call.read()])
+                return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
             except grpc.aio.AioRpcError as error:
                 if not attempts.may_try_again(error.code(), error.details(), location):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
-                    return ReadAhead(call, [], error)
+                    return ReadAheadCall(call, [], error)
             except BaseException:
                 call.cancel()
                 raise
 
-    async def stream(self, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
+    async def call_with_request_stream(self, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
         """Return a call with a stream of requests. There is one try, which uses up the stream."""
         try:
             call, _ = await self._start_stream(details, _make_attempts(details, max_tries=1), requests)
@@ -247,16 +255,16 @@ class Caller:
             return FailedCall(error)
         return call
 
-    async def _route(self, attempts: Attempts) -> Try[grpc.aio.Channel]:
+    async def _route(self, attempts: RetryBudget) -> CallTry[grpc.aio.Channel]:
         """Return the next try of a call, and do what the router needs for it."""
-        for channel in self.router.connections.take_unused(time.monotonic()):
+        for channel in self.router.connections.remove_unused(time.monotonic()):
             await channel.close()
         steps = self.router.route(attempts)
         try:
             step = next(steps)
             while True:
-                if not isinstance(step, Ask):
-                    await _wait(step.seconds, step.until)
+                if not isinstance(step, AskBalancer):
+                    await _wait_for_future(step.seconds, step.until)
                     step = next(steps)
                     continue
                 try:
@@ -266,59 +274,61 @@ class Caller:
                 else:
                     step = steps.send(found)
         except StopIteration as stop:
-            attempt: Try[grpc.aio.Channel] = stop.value
+            attempt: CallTry[grpc.aio.Channel] = stop.value
             return attempt
 
     async def _start_stream(
-        self, details: grpc.aio.ClientCallDetails, attempts: Attempts, request: Any
+        self, details: grpc.aio.ClientCallDetails, attempts: RetryBudget, request: Any
     ) -> tuple[Any, ServiceLocation]:
         attempt = await self._route(attempts)
         try:
-            call = _start(details, attempt, attempts, request)
+            call = _start_try(details, attempt, attempts, request)
         except BaseException:
-            self.router.end(attempt, None)
+            self.router.end_try(attempt, None)
             raise
         call.add_done_callback(partial(self._end_stream, attempt))
         return call, attempt.connection.location
 
-    def _end_stream(self, attempt: Try[grpc.aio.Channel], call: Any) -> None:
+    def _end_stream(self, attempt: CallTry[grpc.aio.Channel], call: Any) -> None:
         if call.cancelled():
-            self.router.end(attempt, None)
+            self.router.end_try(attempt, None)
             return
 
         async def end() -> None:
-            self.router.end(attempt, await call.code())
+            self.router.end_try(attempt, await call.code())
 
-        ending = asyncio.create_task(end())
-        self._ending.add(ending)
-        ending.add_done_callback(self._ending.discard)
+        cleanup_task = asyncio.create_task(end())
+        self._cleanup_tasks.add(cleanup_task)
+        cleanup_task.add_done_callback(self._cleanup_tasks.discard)
 
 
-def _make_attempts(details: grpc.aio.ClientCallDetails, *, max_tries: int, pace: Pace | None = None) -> Attempts:
-    return Attempts(
+def _make_attempts(
+    details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: UsualDuration | None = None
+) -> RetryBudget:
+    return RetryBudget(
         max_tries=max_tries,
         timeout_s=details.timeout,
         metadata=details.metadata,
         wait_for_ready=details.wait_for_ready,
-        pace=pace,
+        usual_duration=usual_duration,
     )
 
 
-def _start(
-    details: grpc.aio.ClientCallDetails, attempt: Try[grpc.aio.Channel], attempts: Attempts, request: Any
+def _start_try(
+    details: grpc.aio.ClientCallDetails, attempt: CallTry[grpc.aio.Channel], attempts: RetryBudget, request: Any
 ) -> Any:
     """Start a try. It does not get `wait_for_ready`: it would wait for one location while others are ready."""
-    method, compression = _STARTING.get()
+    method, compression = _CALL_CONTEXT.get()
     return method.bind(attempt.connection.channel, details.method)(
         request,
-        timeout=attempts.remaining_s(attempt.began_at),
+        timeout=attempts.compute_remaining_s(attempt.began_at),
         metadata=details.metadata,
         credentials=details.credentials,
         compression=compression,
     )
 
 
-async def _wait(seconds: float, until: Future[None] | None) -> None:
+async def _wait_for_future(seconds: float, until: Future[None] | None) -> None:
     if until is None:
         await asyncio.sleep(seconds)
         return
@@ -329,39 +339,44 @@ async def _wait(seconds: float, until: Future[None] | None) -> None:
         waiter.cancel()
 
 
-def _make_interceptors(caller: Caller) -> list[grpc.aio.ClientInterceptor]:
+def _make_interceptors(caller: AsyncCaller) -> list[grpc.aio.ClientInterceptor]:
     """Return one interceptor for each kind of method; gRPC does not accept one object for several kinds."""
-    return [_UnaryUnary(caller), _UnaryStream(caller), _StreamUnary(caller), _StreamStream(caller)]
+    return [
+        _UnaryUnaryInterceptor(caller),
+        _UnaryStreamInterceptor(caller),
+        _StreamUnaryInterceptor(caller),
+        _StreamStreamInterceptor(caller),
+    ]
 
 
-class _Interceptor:
-    def __init__(self, caller: Caller) -> None:
+class _RoutingInterceptor:
+    def __init__(self, caller: AsyncCaller) -> None:
         self._caller = caller
 
 
-class _UnaryUnary(_Interceptor, grpc.aio.UnaryUnaryClientInterceptor):
+class _UnaryUnaryInterceptor(_RoutingInterceptor, grpc.aio.UnaryUnaryClientInterceptor):
     async def intercept_unary_unary(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request: Any
     ) -> Any:
-        return await self._caller.unary_unary(client_call_details, request)
+        return await self._caller.call_unary_unary(client_call_details, request)
 
 
-class _UnaryStream(_Interceptor, grpc.aio.UnaryStreamClientInterceptor):
+class _UnaryStreamInterceptor(_RoutingInterceptor, grpc.aio.UnaryStreamClientInterceptor):
     async def intercept_unary_stream(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request: Any
     ) -> Any:
-        return await self._caller.unary_stream(client_call_details, request)
+        return await self._caller.call_unary_stream(client_call_details, request)
 
 
-class _StreamUnary(_Interceptor, grpc.aio.StreamUnaryClientInterceptor):
+class _StreamUnaryInterceptor(_RoutingInterceptor, grpc.aio.StreamUnaryClientInterceptor):
     async def intercept_stream_unary(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request_iterator: Any
     ) -> Any:
-        return await self._caller.stream(client_call_details, request_iterator)
+        return await self._caller.call_with_request_stream(client_call_details, request_iterator)
 
 
-class _StreamStream(_Interceptor, grpc.aio.StreamStreamClientInterceptor):
+class _StreamStreamInterceptor(_RoutingInterceptor, grpc.aio.StreamStreamClientInterceptor):
     async def intercept_stream_stream(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request_iterator: Any
     ) -> Any:
-        return await self._caller.stream(client_call_details, request_iterator)
+        return await self._caller.call_with_request_stream(client_call_details, request_iterator)

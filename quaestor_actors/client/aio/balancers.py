@@ -14,12 +14,12 @@ from typing import Any, Self
 
 import grpc
 
-from quaestor_actors.client.balancers import checked_addresses, first_choice
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
-from quaestor_actors.client.rotation import Question, Rotation
-from quaestor_actors.client.service_location import ServiceLocation, locations_of
+from quaestor_actors.client.balancers import choose_location, validate_addresses
+from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
+from quaestor_actors.client.rotation import BalancerRotation, FailoverRequest
+from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.client.service_watch import ServiceWatches
-from quaestor_actors.client.xds import XdsTarget, xds_target
+from quaestor_actors.client.xds import XdsTarget, build_xds_target
 from quaestor_actors.rpc.service_discovery_pb2 import (
     DiscoverServicesRequest,
     DiscoverServicesResponse,
@@ -29,7 +29,7 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcS
 
 
 class Balancers:
-    """Asks balancers in turn, like `quaestor_actors.client.Balancers`, on one event loop.
+    """Asks one balancer after another, like `quaestor_actors.client.Balancers`, on one event loop.
 
     Like gRPC's own asynchronous channels, it must be made while the loop runs.
     """
@@ -43,18 +43,18 @@ class Balancers:
         scope: str = "",
     ) -> None:
         """Take the addresses; arguments and errors are those of the synchronous class."""
-        self._addresses = checked_addresses(addresses)
+        self._addresses = validate_addresses(addresses)
         if not timeout_s > 0:
             raise ValueError(f"timeout_s must be positive, got {timeout_s!r}")
         self._timeout_s = timeout_s
         self._scope = scope
         self._has_tls = credentials is not None
         first = random.randrange(len(self._addresses))  # noqa: S311 - spreads load, keeps no secret
-        self._rotation = Rotation(len(self._addresses), first=first)
+        self._rotation = BalancerRotation(len(self._addresses), first=first)
         self.watches = ServiceWatches(
             self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
         )
-        """For the channels of these balancers."""
+        """The watches of services, which the channels of these balancers share."""
         weakref.finalize(self, self.watches.close)
 
         def connect(address: str) -> tuple[grpc.aio.Channel, Any]:
@@ -64,23 +64,25 @@ class Balancers:
                 channel = grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
             return channel, ServiceDiscoveryGrpcStub(channel)
 
-        self._connections = Connections(connect, idle_s=math.inf)
+        self._connections = ChannelPool(connect, idle_s=math.inf)
 
     async def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None
     ) -> ServiceLocation:
         """Return the best location of a service; arguments and errors are those of the synchronous class."""
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
-        response = await self._ask(partial(_ask_for_best, request), timeout_s)
-        return first_choice(locations_of(response), service=service, scope=self._scope, avoid=avoid)
+        response = await self._ask_with_failover(partial(_ask_for_best, request), timeout_s)
+        return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
 
     async def discover(
         self, service: str, max_count: int = 0, *, timeout_s: float | None = None
     ) -> tuple[ServiceLocation, ...]:
         """Return healthy locations in random order; arguments and errors are those of the synchronous class."""
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
-        response = await self._ask(lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s)
-        return locations_of(response)
+        response = await self._ask_with_failover(
+            lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s
+        )
+        return parse_locations(response)
 
     async def find_xds(self, service: str) -> XdsTarget | None:
         """Return how gRPC itself finds a service by xDS, like the synchronous method."""
@@ -88,27 +90,27 @@ class Balancers:
             return None
         request = FindXdsRequest(scope=self._scope, service_name=service)
         for number in random.sample(range(len(self._addresses)), len(self._addresses)):
-            losses = self._rotation.losses(number)
-            connection = self._connections.take(self._addresses[number])
+            losses = self._rotation.count_outages(number)
+            connection = self._connections.acquire(self._addresses[number])
             try:
                 answer = await connection.channel[1].FindXds(request, timeout=self._timeout_s)
             except grpc.RpcError:
-                # It is down or older. Questions for locations find out, and name it.
+                # The balancer is down or too old. The requests for locations will find that out and report it.
                 continue
             finally:
-                self._connections.give_back(connection, time.monotonic())
+                self._connections.release(connection, time.monotonic())
             if answer.port:
-                return xds_target(self._addresses[number], answer, balancer=number, losses=losses)
+                return build_xds_target(self._addresses[number], answer, balancer=number, losses=losses)
         return None
 
     def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer behind a target has failed to answer since that was found."""
-        return self._rotation.losses(target.balancer) != target.losses
+        """Return whether the balancer behind a target has failed to answer since the target was found."""
+        return self._rotation.count_outages(target.balancer) != target.losses
 
     async def close(self) -> None:
         """Close the connections; open requests fail."""
         await asyncio.to_thread(self.watches.close)
-        for channel, _ in self._connections.take_all():
+        for channel, _ in self._connections.close_and_remove_all():
             await channel.close()
 
     async def __aenter__(self) -> Self:
@@ -119,32 +121,32 @@ class Balancers:
     ) -> None:
         await self.close()
 
-    async def _ask(
+    async def _ask_with_failover(
         self, ask: Callable[[Any, float], Awaitable[DiscoverServicesResponse]], timeout_s: float | None
     ) -> DiscoverServicesResponse:
         now = time.monotonic()
-        for channel, _ in self._connections.take_unused(now):
+        for channel, _ in self._connections.remove_unused(now):
             await channel.close()
-        question = Question(
+        question = FailoverRequest(
             addresses=self._addresses,
             rotation=self._rotation,
             timeout_s=self._timeout_s,
             deadline=math.inf if timeout_s is None else now + timeout_s,
         )
-        for number in self._rotation.order(now):
-            limit_s = question.balancer_timeout_s(time.monotonic())
-            connection = self._connections.take(self._addresses[number])
+        for number in self._rotation.choose_order(now):
+            limit_s = question.start_attempt(time.monotonic())
+            connection = self._connections.acquire(self._addresses[number])
             try:
                 response = await ask(connection.channel[1], limit_s)
             except grpc.RpcError as error:
-                if question.failed(number, error, time.monotonic()):
+                if question.record_failure(number, error, time.monotonic()):
                     self._connections.retire(connection)
             else:
-                self._rotation.answered(number)
+                self._rotation.record_success(number)
                 return response
             finally:
-                self._connections.give_back(connection, time.monotonic())
-        raise question.give_up(time.monotonic())
+                self._connections.release(connection, time.monotonic())
+        raise question.build_final_error(time.monotonic())
 
 
 async def _ask_for_best(request: DiscoverServicesRequest, stub: Any, limit_s: float) -> DiscoverServicesResponse:

@@ -12,19 +12,19 @@ import grpc
 from quaestor_actors.client.errors import ClientError
 
 
-class ReadAhead(grpc.aio.UnaryStreamCall[Any, Any]):
+class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
     """A call of which the first message, or the end, has already been read."""
 
-    def __init__(self, call: Any, read: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
+    def __init__(self, call: Any, buffered_messages: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
         """Take gRPC's call, and the message or else the error. An intercepted call raises its error only once."""
         self._call = call
-        self._read = read
+        self._buffered_messages = buffered_messages
         self._error = error
 
     async def read(self) -> Any:
         if self._error is not None:
             raise self._error
-        return self._read.pop() if self._read else await self._call.read()
+        return self._buffered_messages.pop() if self._buffered_messages else await self._call.read()
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         while (message := await self.read()) is not grpc.aio.EOF:
@@ -73,7 +73,7 @@ class FailedCall(
     """A call of any kind that has found no location. Interceptors get it, as they get any other failed call."""
 
     def __init__(self, error: ClientError) -> None:
-        """Take the reason."""
+        """Take the error with which the call fails."""
         self._error = error
 
     def __await__(self) -> Generator[Any, None, Any]:

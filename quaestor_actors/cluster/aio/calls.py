@@ -11,14 +11,14 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.cluster.calls import HANDLERS, OPTIONS, Route, forwarded, time_left
-from quaestor_actors.cluster.member import Member
+from quaestor_actors.cluster.member import BaseCluster
 
 T = TypeVar("T")
 
-_UNSENT = (grpc.StatusCode.INTERNAL, "Internal error from Core")
+_SEND_FAILED_STATUS = (grpc.StatusCode.INTERNAL, "Internal error from Core")
 """The status that grpc.aio makes when a request could not be sent."""
 STATUS_TIMEOUT_S = 1.0
-"""How long the leader's own status may come later than that one. It may also never come."""
+"""The seconds to wait for the leader's own status after `_SEND_FAILED_STATUS`. It may also never come."""
 
 
 class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
@@ -29,7 +29,7 @@ class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
 
     def __init__(
         self,
-        cluster: Member,
+        cluster: BaseCluster,
         methods: Sequence[str],
         *,
         address: str = "grpc",
@@ -52,10 +52,10 @@ class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
         target = self._route.target(tuple(handler_call_details.invocation_metadata or ()))
         if target is None:
             return HANDLERS[kind](self._refuse_stream if kind[1] else self._refuse)
-        forwarding = _Forwarding(self._channel_to(target), handler_call_details.method)
-        return HANDLERS[kind](forwarding.responses if kind[1] else forwarding.response)
+        forwarder = _CallForwarder(self._get_leader_channel(target), handler_call_details.method)
+        return HANDLERS[kind](forwarder.forward_stream if kind[1] else forwarder.forward_unary)
 
-    def _channel_to(self, address: str) -> grpc.aio.Channel:
+    def _get_leader_channel(self, address: str) -> grpc.aio.Channel:
         if self._channel is None or self._channel[0] != address:
             if self._credentials is None:
                 channel = grpc.aio.insecure_channel(address, options=OPTIONS)
@@ -72,73 +72,73 @@ class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
         yield await self._refuse(request, context)
 
 
-class _Forwarding:
-    """Forwards one call to the leader. It keeps the channel, because one that nothing keeps begins no call."""
+class _CallForwarder:
+    """Forwards one call to the leader. It holds the channel, because an unreferenced channel starts no call."""
 
     def __init__(self, channel: Any, method: str) -> None:
         self._channel = channel
         self._method = method
 
-    async def response(self, request: Any, context: Any) -> Any:
+    async def forward_unary(self, request: Any, context: Any) -> Any:
         """Return the only response."""
-        return [response async for response in self.responses(request, context)][-1]
+        return [response async for response in self.forward_stream(request, context)][-1]
 
-    async def responses(self, request: Any, context: Any) -> AsyncIterator[Any]:
+    async def forward_stream(self, request: Any, context: Any) -> AsyncIterator[Any]:
         """Yield the responses, and end the call as the leader has ended it."""
         left_s, metadata = time_left(context), forwarded(tuple(context.invocation_metadata()))
         if isinstance(request, bytes):
-            onward = self._channel.unary_stream(self._method)(request, timeout=left_s, metadata=metadata)
+            leader_call = self._channel.unary_stream(self._method)(request, timeout=left_s, metadata=metadata)
         else:
-            onward = self._channel.stream_stream(self._method)(timeout=left_s, metadata=metadata)
-            sending = asyncio.create_task(_send(request, onward))
+            leader_call = self._channel.stream_stream(self._method)(timeout=left_s, metadata=metadata)
+            sending = asyncio.create_task(_relay_requests(request, leader_call))
             context.add_done_callback(lambda _: sending.cancel())
         # A client that has gone may leave this function at a `yield`, where nothing would end the call.
-        context.add_done_callback(lambda _: onward.cancel())
-        end = _End(onward)
+        context.add_done_callback(lambda _: leader_call.cancel())
+        end = _LeaderStatus(leader_call)
         with suppress(grpc.aio.AioRpcError):
-            await context.send_initial_metadata(tuple(await onward.initial_metadata()))
-            async for response in onward:
+            await context.send_initial_metadata(tuple(await leader_call.initial_metadata()))
+            async for response in leader_call:
                 yield response
-        code, details, trailers = await end.status()
+        code, details, trailers = await end.wait_for_status()
         if code is not grpc.StatusCode.OK:
             await context.abort(code, details, trailers)
         context.set_trailing_metadata(trailers)
 
 
-async def _send(requests: AsyncIterator[Any], onward: Any) -> None:
-    """Send the requests on. After an error the leader has ended the call, and its status says why."""
+async def _relay_requests(requests: AsyncIterator[Any], leader_call: Any) -> None:
+    """Relay the requests to the leader. After an error the leader has ended the call, and its status says why."""
     with suppress(grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
         async for request in requests:
-            await onward.write(request)
-        await onward.done_writing()
+            await leader_call.write(request)
+        await leader_call.done_writing()
 
 
-class _End:
+class _LeaderStatus:
     """The status with which the leader ends a call.
 
     If the leader ends it before all requests were sent, grpc.aio may put a status of its own in the place of this one.
     """
 
-    def __init__(self, onward: Any) -> None:
-        self._status: tuple[grpc.StatusCode, str, tuple[Any, ...]] = (*_UNSENT, ())
+    def __init__(self, leader_call: Any) -> None:
+        self._status: tuple[grpc.StatusCode, str, tuple[Any, ...]] = (*_SEND_FAILED_STATUS, ())
         self._is_known = asyncio.Event()
         # It is called at each change of the status.
-        onward.add_done_callback(self._note)
+        leader_call.add_done_callback(self._record_status)
 
-    def _note(self, onward: Any) -> None:
-        code, details = _result(onward.code()), _result(onward.details())
-        if (code, details) != _UNSENT and not self._is_known.is_set():
-            self._status = code, details or "", tuple(_result(onward.trailing_metadata()) or ())
+    def _record_status(self, leader_call: Any) -> None:
+        code, details = _get_ready_result(leader_call.code()), _get_ready_result(leader_call.details())
+        if (code, details) != _SEND_FAILED_STATUS and not self._is_known.is_set():
+            self._status = code, details or "", tuple(_get_ready_result(leader_call.trailing_metadata()) or ())
             self._is_known.set()
 
-    async def status(self) -> tuple[grpc.StatusCode, str, tuple[Any, ...]]:
+    async def wait_for_status(self) -> tuple[grpc.StatusCode, str, tuple[Any, ...]]:
         """Wait for code, details and trailers."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self._is_known.wait(), STATUS_TIMEOUT_S)
         return self._status
 
 
-def _result(coroutine: Coroutine[Any, Any, T]) -> T:
+def _get_ready_result(coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that has nothing to wait for."""
     try:
         coroutine.send(None)

@@ -11,29 +11,29 @@ from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from quaestor_actors.cluster.aio.events import Events
-from quaestor_actors.cluster.aio.leading import Cancellation
+from quaestor_actors.cluster.aio.events import EventIterator
+from quaestor_actors.cluster.aio.leading import TermCancellation
 from quaestor_actors.cluster.aio.term import Term
 from quaestor_actors.cluster.aio.waiting import ask, wait_until
 from quaestor_actors.cluster.cluster import JOIN_TIMEOUT_S, LEAVE_TIMEOUT_S
-from quaestor_actors.cluster.door import folder_of
+from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import ClusterError
-from quaestor_actors.cluster.log import log
-from quaestor_actors.cluster.member import ANSWER_TIMEOUT_S, SPARE_S, Member
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.join_request import Etcd, Service, build_join_request
+from quaestor_actors.cluster.log import get_logger
+from quaestor_actors.cluster.member import ANSWER_GRACE_S, ANSWER_TIMEOUT_S, BaseCluster
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Event, LeaderChanged
-from quaestor_actors.cluster.term import checked_key
-from quaestor_actors.cluster.terms import Lead, Work, failure_of
-from quaestor_actors.cluster.wish import Etcd, Service, wish_of
+from quaestor_actors.cluster.term import validate_value_key
+from quaestor_actors.cluster.terms import LeaderWork, TermState, describe_work_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.aio.replies import Handler, Replies
+    from quaestor_actors.cluster.aio.replies import Handler, HandlerTasks
     from quaestor_actors.cluster.aio.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
 
 
-class Cluster(Member):
+class Cluster(BaseCluster):
     """This process as a member of a group: `async with Cluster("shop") as cluster:`.
 
     A thread of its own keeps the membership alive, so a blocked event loop does not end it.
@@ -65,7 +65,7 @@ class Cluster(Member):
 
         The arguments are those of `quaestor_actors.cluster.Cluster`. The hooks may be coroutine functions.
         """
-        wish = wish_of(
+        join_request = build_join_request(
             group,
             identifier,
             metadata=metadata,
@@ -80,12 +80,12 @@ class Cluster(Member):
             cookie_file=cookie_file,
             lease_s=lease_s,
         )
-        super().__init__(group, Membership(wish, folder=folder_of(os.environ)))
+        super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
         self._timeout_s = timeout_s
         self._hooks = (on_start, on_leader_changed, on_stop)
         self._hooks_task: asyncio.Task[None] | None = None
         self._on_message = on_message
-        self._replies: Replies | None = None
+        self._handler_tasks: HandlerTasks | None = None
 
     async def join(self) -> Self:
         """Wait until this process is a member, and return this object.
@@ -94,22 +94,22 @@ class Cluster(Member):
             IdentifierTakenError: another member has the identifier.
             JoinError: this process cannot join, or not in time.
         """
-        known = self._membership
+        membership = self._membership
         try:
-            await wait_until(known, lambda: known.has_joined, self._timeout_s)
-            known.check_joined(self._timeout_s)
+            await wait_until(membership, lambda: membership.has_joined, self._timeout_s)
+            membership.check_joined(self._timeout_s)
         except BaseException:
-            known.begin_to_leave(0.0)
+            membership.start_leaving(0.0)
             raise
         if self._on_message is not None:
             self.on_message(self._on_message)
         if any(self._hooks) and self._hooks_task is None:
-            self._hooks_task = asyncio.create_task(self._call_hooks(self.events()))
+            self._hooks_task = asyncio.create_task(self._run_hooks(self.events()))
         return self
 
     def events(self) -> AsyncIterator[Event]:
-        """Return the present members and the leader as events, and then each change, until this process leaves."""
-        return Events(self._membership)
+        """Return the current members and the leader as events, and then each change, until this process leaves."""
+        return EventIterator(self._membership)
 
     @asynccontextmanager
     async def leading(self, *, exits: bool = True) -> AsyncIterator[Term]:
@@ -126,31 +126,31 @@ class Cluster(Member):
         begun = await self._begin_work(exits=exits)
         if begun is None:
             raise ClusterError("this process leaves the group")
-        async with self._working(*begun) as term:
+        async with self._run_as_work(*begun) as term:
             yield term
 
     @asynccontextmanager
-    async def _working(self, lead: Lead, work: Work) -> AsyncIterator[Term]:
+    async def _run_as_work(self, lead: TermState, work: LeaderWork) -> AsyncIterator[Term]:
         """Run a block as the work in a term."""
-        cancellation, failure = Cancellation(lead), ""
+        cancellation, failure = TermCancellation(lead), ""
         try:
-            with self._membership.waking(cancellation.wake):
+            with self._membership.register_waker(cancellation.wake):
                 # The term may have ended before.
                 cancellation.wake()
                 yield Term(self._membership, lead)
         except BaseException as error:
-            if not cancellation.end() or not isinstance(error, asyncio.CancelledError):
-                failure = failure_of(error)
+            if not cancellation.stop_watching() or not isinstance(error, asyncio.CancelledError):
+                failure = describe_work_failure(error)
                 raise
         else:
-            cancellation.end()
+            cancellation.stop_watching()
         finally:
             self._membership.end_work(lead, work, failure)
 
     async def run_while_leading(self, work: Callable[[Term], Awaitable[object]], *, exits: bool = True) -> None:
         """Call a coroutine function whenever this process begins to lead, until it leaves the group.
 
-        The function is cancelled at the end of the term. If it returns before, this process goes on leading. If it
+        The function is cancelled at the end of the term. If it returns before, this process continues to lead. If it
         raises an error, the next member leads, and the error is raised here.
 
         Args:
@@ -158,14 +158,14 @@ class Cluster(Member):
             exits: whether the process ends if the function outlives its term, when another member may lead.
         """
         while (begun := await self._begin_work(exits=exits)) is not None:
-            async with self._working(*begun) as term:
+            async with self._run_as_work(*begun) as term:
                 await work(term)
             await term.wait()
 
     @property
     def term(self) -> Term | None:
-        """The present term of this process; None: it does not lead."""
-        lead = self._membership.lead
+        """The current term of this process; None: it does not lead."""
+        lead = self._membership.current_term
         return None if lead is None else Term(self._membership, lead)
 
     async def read(self, key: str) -> str | None:
@@ -174,26 +174,26 @@ class Cluster(Member):
         Raises:
             StoreUnavailableError: etcd does not answer.
         """
-        found = (await ask(self._membership, "read", {"key": checked_key(key)}))["value"]["value"]
+        found = (await ask(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
         return None if found is None else str(found)
 
     def on_message(self, function: Handler) -> Handler:
         """Have a function handle each message of another member, and return it, so that this is also a decorator.
 
         The function gets the message and its `Sender`, and returns the answer. It may be a coroutine function, and runs
-        in the present event loop. If it raises an error, the sender gets a `MessageError`.
+        in the current event loop. If it raises an error, the sender gets a `MessageError`.
 
         Messages may overtake each other, because several are handled at once. For an order, wait for each answer.
         """
-        from quaestor_actors.cluster.aio.replies import Replies  # noqa: PLC0415
+        from quaestor_actors.cluster.aio.replies import HandlerTasks  # noqa: PLC0415
 
-        if self._replies is None:
-            self._replies = Replies(self._membership, function)
-        self._replies.handler = function
+        if self._handler_tasks is None:
+            self._handler_tasks = HandlerTasks(self._membership, function)
+        self._handler_tasks.handler = function
         return function
 
     async def ask(self, to: str, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
-        """Send a member a message, and return its answer. The member handles it once, whatever happens on the way.
+        """Send a member a message, and return its answer. The member handles it once, even if it is sent again.
 
         Args:
             to: the identifier of the member.
@@ -204,32 +204,32 @@ class Cluster(Member):
             NoAnswerError: there was none in time; the member may have handled the message or not.
             MessageError: the member has failed, or there is none.
         """
-        return await self._answer_to(to, message, timeout_s)
+        return await self._ask_and_wait(to, message, timeout_s)
 
     async def ask_leader(self, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
         """Send the leader a message, and return its answer, like `ask`. If the leader is lost, the next one gets it."""
-        return await self._answer_to(None, message, timeout_s)
+        return await self._ask_and_wait(None, message, timeout_s)
 
-    async def _answer_to(self, to: str | None, message: Any, timeout_s: float) -> Any:
-        from quaestor_actors.cluster.letters import message_in  # noqa: PLC0415
+    async def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
+        from quaestor_actors.cluster.message_content import decode_content  # noqa: PLC0415
 
-        question = self._question(to, message, timeout_s)
-        return message_in((await ask(self._membership, "ask", question, timeout_s + SPARE_S))["answered"])
+        question = self._build_question(to, message, timeout_s)
+        return decode_content((await ask(self._membership, "ask", question, timeout_s + ANSWER_GRACE_S))["answered"])
 
     async def state(self, name: str, *, unsafe: bool = False) -> State:
-        """Return a dictionary that all members share, when this process has all of it.
+        """Return a dictionary that all members share, once this process has received all of it.
 
         Args:
-            name: that of the state.
+            name: the name of the state.
             unsafe: whether to use an etcd whose version may lose data.
 
         Raises:
             StoreUnavailableError: etcd does not answer.
             ClusterError: etcd refuses, or may lose data.
         """
-        from quaestor_actors.cluster.aio.state import state_of  # noqa: PLC0415
+        from quaestor_actors.cluster.aio.state import open_state  # noqa: PLC0415
 
-        return await state_of(self._membership, name, unsafe=unsafe)
+        return await open_state(self._membership, name, unsafe=unsafe)
 
     async def hand_over(self, to: str | None = None) -> None:
         """Have the leader, whichever member it is, hand over, and wait until another one leads.
@@ -251,12 +251,12 @@ class Cluster(Member):
         If this process leads, its work gets this time to end first. If the work itself calls this, the process leaves
         after the end of the work, so this does not wait.
         """
-        end, known, worker = time.monotonic() + timeout_s, self._membership, id(asyncio.current_task())
-        if not known.is_over:
-            known.begin_to_leave(timeout_s)
-            await wait_until(known, lambda: known.has_left(worker), timeout_s)
+        end, membership, worker = time.monotonic() + timeout_s, self._membership, id(asyncio.current_task())
+        if not membership.is_over:
+            membership.start_leaving(timeout_s)
+            await wait_until(membership, lambda: membership.has_left(worker), timeout_s)
         hooks = self._hooks_task
-        if hooks is None or hooks is asyncio.current_task() or not known.is_over:
+        if hooks is None or hooks is asyncio.current_task() or not membership.is_over:
             return
         if hooks.get_loop() is asyncio.get_running_loop():
             await asyncio.wait({hooks}, timeout=max(0.0, end - time.monotonic()))
@@ -269,31 +269,31 @@ class Cluster(Member):
     ) -> None:
         await self.leave()
 
-    async def _begin_work(self, *, exits: bool) -> tuple[Lead, Work] | None:
+    async def _begin_work(self, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
         """Wait until this process leads, and begin to work; None: it leaves the group."""
-        known = self._membership
-        while not known.is_leaving:
-            await wait_until(known, lambda: known.is_leaving or known.lead is not None)
-            if (begun := known.begin_work(id(asyncio.current_task()), exits=exits)) is not None:
+        membership = self._membership
+        while not membership.is_leaving:
+            await wait_until(membership, lambda: membership.is_leaving or membership.current_term is not None)
+            if (begun := membership.begin_work(id(asyncio.current_task()), exits=exits)) is not None:
                 return begun
         return None
 
-    async def _call_hooks(self, events: AsyncIterator[Event]) -> None:
+    async def _run_hooks(self, events: AsyncIterator[Event]) -> None:
         on_start, on_leader_changed, on_stop = self._hooks
         if on_start is not None:
-            await _attempt(on_start, self)
+            await _call_hook_safely(on_start, self)
         async for event in events:
             if isinstance(event, LeaderChanged) and on_leader_changed is not None:
-                await _attempt(on_leader_changed, event)
+                await _call_hook_safely(on_leader_changed, event)
         if on_stop is not None:
-            await _attempt(on_stop)
+            await _call_hook_safely(on_stop)
 
 
-async def _attempt(hook: Callable[..., Awaitable[object] | object], *arguments: object) -> None:
+async def _call_hook_safely(hook: Callable[..., Awaitable[object] | object], *arguments: object) -> None:
     """Call a function of the user. An error in it must not keep the others from being called."""
     try:
         answer = hook(*arguments)
         if inspect.isawaitable(answer):
             await answer
     except Exception:  # noqa: BLE001 - of the user's code, and it is logged
-        log().exception("%r has failed", hook)
+        get_logger().exception("%r has failed", hook)

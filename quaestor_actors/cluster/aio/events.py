@@ -7,15 +7,15 @@ from quaestor_actors.cluster.events import PendingEvents
 from quaestor_actors.cluster.peer import Event
 
 
-class Events(PendingEvents):
-    """The present state as events, and then each change."""
+class EventIterator(PendingEvents):
+    """An asynchronous iterator over the current state as events, and then each change."""
 
-    def __aiter__(self) -> Events:
+    def __aiter__(self) -> EventIterator:
         return self
 
     async def __anext__(self) -> Event:
         """Wait for the next event."""
         await wait_until(self._membership, self._has_next)
-        if (event := self._take()) is None:
+        if (event := self._pop_event()) is None:
             raise StopAsyncIteration
         return event

@@ -7,51 +7,51 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from quaestor_actors.cluster.inbox import Inbox, Letter
-from quaestor_actors.cluster.letters import message_in
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.inbox import Inbox, MessageEnvelope
+from quaestor_actors.cluster.membership import GroupMembership
+from quaestor_actors.cluster.message_content import decode_content
 from quaestor_actors.cluster.peer import Sender
-from quaestor_actors.util.tracing import continued
+from quaestor_actors.util.tracing import continue_trace
 
 Handler = Callable[[Any, Sender], Any]
-"""Gets a message and its sender, and returns the answer. It may be a coroutine function."""
+"""A function, possibly a coroutine function, that gets a message and its sender, and returns the answer."""
 
 
-class Replies:
+class HandlerTasks:
     """Handles each message in a task of its own."""
 
-    def __init__(self, membership: Membership, handler: Handler) -> None:
-        """Take the function, which runs in the present event loop."""
+    def __init__(self, membership: GroupMembership, handler: Handler) -> None:
+        """Take the handler, which runs in the current event loop, and start receiving."""
         self.handler = handler
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._inbox = Inbox(membership, self._begin)
-        self._inbox.begin()
+        self._inbox = Inbox(membership, self._schedule_handler)
+        self._inbox.start_receiving()
 
-    def _begin(self, letter: Letter) -> None:
+    def _schedule_handler(self, envelope: MessageEnvelope) -> None:
         try:
-            self._loop.call_soon_threadsafe(self._spawn, letter)
+            self._loop.call_soon_threadsafe(self._spawn_handler, envelope)
         except RuntimeError as error:
             # The loop was closed.
-            self._inbox.finish(letter, error)
+            self._inbox.finish(envelope, error)
 
-    def _spawn(self, letter: Letter) -> None:
-        task = self._loop.create_task(self._handle(letter))
+    def _spawn_handler(self, envelope: MessageEnvelope) -> None:
+        task = self._loop.create_task(self._handle(envelope))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _handle(self, letter: Letter) -> None:
-        if (sender := self._inbox.sender_of(letter)) is None:
+    async def _handle(self, envelope: MessageEnvelope) -> None:
+        if (sender := self._inbox.accept_for_handling(envelope)) is None:
             return
         try:
-            with continued(letter.get("trace", {})):
-                answer = self.handler(message_in(letter), sender)
+            with continue_trace(envelope.get("trace", {})):
+                answer = self.handler(decode_content(envelope), sender)
                 if inspect.isawaitable(answer):
                     answer = await answer
         except BaseException as error:
-            self._inbox.finish(letter, error)
+            self._inbox.finish(envelope, error)
             if not isinstance(error, Exception):
                 # The program ends.
                 raise
         else:
-            self._inbox.finish(letter, answer)
+            self._inbox.finish(envelope, answer)

@@ -9,15 +9,15 @@ from typing import Any, cast
 from quaestor_actors.cluster.aio.waiting import ask, wait_until
 from quaestor_actors.cluster.draft import Draft
 from quaestor_actors.cluster.errors import StoreUnavailableError, ValueChangedError
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
-from quaestor_actors.cluster.state import KnownState, Result, check_copy, replace_value
-from quaestor_actors.cluster.state_copy import Log, copy_of
-from quaestor_actors.cluster.state_values import checked_key, checked_name, texts_of, value_in
+from quaestor_actors.cluster.state import BaseState, Result, check_copy, replace_value
+from quaestor_actors.cluster.state_copy import ChangeFeed, ensure_copy
+from quaestor_actors.cluster.state_values import decode_value, encode_values, validate_name, validate_state_key
 
 
-class State(KnownState):
+class State(BaseState):
     """A dictionary that all members of a group have in memory: `quaestor_actors.cluster.State`, awaited."""
 
     async def read(self, key: str, default: Any = None) -> Any:
@@ -26,8 +26,8 @@ class State(KnownState):
         Raises:
             StoreUnavailableError: etcd does not answer, or has no majority.
         """
-        found = (await ask(self._membership, "get", {"state": self.name, "key": checked_key(key)}))["value"]
-        return value_in(found["value"], key) if "value" in found else default
+        found = (await ask(self._membership, "get", {"state": self.name, "key": validate_state_key(key)}))["value"]
+        return decode_value(found["value"], key) if "value" in found else default
 
     async def write(self, key: str, value: Any) -> None:
         """Write a value, and return when a majority has it on disk, and this process in memory.
@@ -41,18 +41,18 @@ class State(KnownState):
 
     async def update(self, values: Mapping[str, Any]) -> None:
         """Write up to 100 values together: no member ever sees only some of them. The errors are those of `write`."""
-        await self._set(self._change(texts_of(values)))
+        await self._write_and_wait(self._build_change_request(encode_values(values)))
 
     async def delete(self, key: str) -> None:
         """Delete a key if it exists, like `write`."""
-        await self._set(self._change({key: None}))
+        await self._write_and_wait(self._build_change_request({key: None}))
 
     async def change(self, key: str, function: Callable[[Any], Any], *, default: Any = None) -> Any:
         """Replace a value by the one that a function returns for it, and return that. No change of others is lost.
 
         Args:
             key: the key.
-            function: gets the present value, and is no coroutine function. It is called again if another member was
+            function: gets the current value, and is no coroutine function. It is called again if another member was
                 faster.
             default: the value of a missing key.
 
@@ -72,12 +72,12 @@ class State(KnownState):
                 If another member was faster with one of them, it is called again, with the new values.
         """
         while True:
-            draft = self._draft(function)
+            draft = self._build_draft(function)
             try:
                 if draft.revisions:
-                    await self._set(self._change(draft.texts, draft.revisions))
+                    await self._write_and_wait(self._build_change_request(draft.texts, draft.revisions))
             except ValueChangedError:
-                if not await wait_until(self._membership, partial(self._has_news, draft), REQUEST_TIMEOUT_S):
+                if not await wait_until(self._membership, partial(self._has_newer_revision, draft), REQUEST_TIMEOUT_S):
                     raise StoreUnavailableError(f"{self.name} is out of date, and etcd does not answer") from None
             else:
                 if draft.error is not None:
@@ -88,35 +88,37 @@ class State(KnownState):
         """Return each change after a revision, in order, until this process leaves the group.
 
         Args:
-            since: the revision; None: the present one of this copy.
+            since: the revision; None: the current one of this copy.
 
         Raises:
-            ChangesLostError: so old changes are not kept any more.
+            ChangesLostError: changes that old are not kept any more.
         """
-        return self._changes(Log(self.name, self.revision if since is None else since))
+        return self._iter_changes(ChangeFeed(self.name, self.revision if since is None else since))
 
-    async def _changes(self, log: Log | None) -> AsyncIterator[Change]:
+    async def _iter_changes(self, log: ChangeFeed | None) -> AsyncIterator[Change]:
         while log is not None:
-            self._membership.begin(log)
+            self._membership.submit_request(log)
             try:
                 while not log.has_ended():
-                    await wait_until(self._membership, log.has_news)
-                    for each in log.changes():
+                    await wait_until(self._membership, log.has_updates)
+                    for each in log.pop_changes():
                         yield each
             finally:
                 self._membership.outbox.forget(log)
-            log = None if self._membership.is_over else log.next()
+            log = None if self._membership.is_over else log.create_next_feed()
 
-    async def _set(self, fields: dict[str, Any]) -> None:
+    async def _write_and_wait(self, fields: dict[str, Any]) -> None:
         revision = (await ask(self._membership, "set", fields))["written"]["revision"]
-        await wait_until(self._membership, partial(self._has, fields["values"], revision), REQUEST_TIMEOUT_S)
+        await wait_until(
+            self._membership, partial(self._has_seen_change, fields["values"], revision), REQUEST_TIMEOUT_S
+        )
 
 
-async def state_of(membership: Membership, name: str, *, unsafe: bool, token: int | None = None) -> State:
-    """Return a state when this process has all of it."""
-    copy = copy_of(membership, checked_name(name), unsafe=unsafe)
-    while not copy.has_come(parts := copy.parts) and await wait_until(
-        membership, partial(copy.has_come, parts), REQUEST_TIMEOUT_S
+async def open_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
+    """Return a shared state, once this process has received all of it."""
+    copy = ensure_copy(membership, validate_name(name), unsafe=unsafe)
+    while not copy.has_progressed(parts := copy.received_parts) and await wait_until(
+        membership, partial(copy.has_progressed, parts), REQUEST_TIMEOUT_S
     ):
         pass
     check_copy(membership, copy)

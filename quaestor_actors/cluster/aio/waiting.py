@@ -9,12 +9,12 @@ from contextlib import suppress
 from math import inf
 from typing import Any
 
-from quaestor_actors.cluster.door import Message
-from quaestor_actors.cluster.membership import Membership
-from quaestor_actors.cluster.request import Request
+from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.cluster.membership import GroupMembership
+from quaestor_actors.cluster.request import DaemonRequest
 
 
-def _waker() -> tuple[Callable[[], None], asyncio.Event]:
+def _make_waker() -> tuple[Callable[[], None], asyncio.Event]:
     """Return a function that any thread may call, and the event that it sets."""
     loop, event = asyncio.get_running_loop(), asyncio.Event()
 
@@ -26,16 +26,18 @@ def _waker() -> tuple[Callable[[], None], asyncio.Event]:
     return wake, event
 
 
-async def wait_until(membership: Membership, condition: Callable[[], bool], timeout_s: float | None = None) -> bool:
-    """Wait for a condition, which is looked at after each change; return whether it holds.
+async def wait_until(
+    membership: GroupMembership, condition: Callable[[], bool], timeout_s: float | None = None
+) -> bool:
+    """Wait for a condition, which is checked after each change; return whether it holds.
 
     Raises:
         ClusterError: the member cannot join, or has left.
     """
-    wake, changed = _waker()
+    wake, changed = _make_waker()
     end = inf if timeout_s is None else time.monotonic() + timeout_s
-    with membership.waking(wake):
-        while not membership.check(condition):
+    with membership.register_waker(wake):
+        while not membership.check_condition(condition):
             left_s = end - time.monotonic()
             if left_s <= 0:
                 return False
@@ -46,15 +48,17 @@ async def wait_until(membership: Membership, condition: Callable[[], bool], time
     return True
 
 
-async def ask(membership: Membership, name: str, fields: Mapping[str, Any], timeout_s: float | None = None) -> Message:
-    """Ask the daemon a question, and return the answer; the errors are those of `Request.outcome`."""
-    wake, answered = _waker()
-    request = Request(name, fields, id(asyncio.current_task()), wake, timeout_s)
-    membership.begin(request)
+async def ask(
+    membership: GroupMembership, name: str, fields: Mapping[str, Any], timeout_s: float | None = None
+) -> Message:
+    """Ask the daemon a question, and return the answer; the errors are those of `DaemonRequest.unwrap_answer`."""
+    wake, answered = _make_waker()
+    request = DaemonRequest(name, fields, id(asyncio.current_task()), wake, timeout_s)
+    membership.submit_request(request)
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(request.timeout_s):
                 await answered.wait()
     finally:
         membership.outbox.forget(request)
-    return request.outcome()
+    return request.unwrap_answer()

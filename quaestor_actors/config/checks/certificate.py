@@ -1,4 +1,4 @@
-"""Checks certificates, private keys and trusted authorities before the cluster uses them.
+"""Checks certificates, private keys and trusted CAs before the cluster uses them.
 
 An expired certificate is only a warning: clocks differ, and the peer's clock decides.
 """
@@ -9,56 +9,67 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
-from quaestor_actors.config.checks.private_file import Need, read_private_file
-from quaestor_actors.config.checks.windows import is_in_certificate_store, name_on_linux
-from quaestor_actors.config.keys.models import Keys
-from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
+from quaestor_actors.config.checks.windows import is_in_certificate_store, to_linux_path
+from quaestor_actors.config.keys.models import SectionKeys
+from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.util.paths import absolute, seems_to_exist
-from quaestor_actors.util.pem import USABLE_KINDS, PemFault, UnusablePemError, authorities_of, identity_of, may_sign
-from quaestor_actors.util.secret_file import PRIVATE_KEY, UNCHECKED
+from quaestor_actors.util.paths import make_absolute, seems_to_exist
+from quaestor_actors.util.pem import (
+    SUPPORTED_KEY_TYPES,
+    PemProblem,
+    UnusablePemError,
+    may_sign,
+    parse_ca_bundle,
+    parse_certified_key,
+)
+from quaestor_actors.util.secret_file import PRIVATE_KEY_RULES, UNCHECKED_RULES
 
 if TYPE_CHECKING:
     from cryptography import x509
 
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.keys.models import ApiKeys, LoadBalancerKeys
-    from quaestor_actors.config.keys.sections import Section
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.keys.sections import ConfigSection
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-KeysT = TypeVar("KeysT", bound=Keys)
+KeysT = TypeVar("KeysT", bound=SectionKeys)
 
-MAX_BYTES: Final = 4 * 1024 * 1024
-"""Twenty times the size of a system's trusted roots. A larger file is probably the wrong one."""
+MAX_PEM_FILE_BYTES: Final = 4 * 1024 * 1024
+"""The size limit of a PEM file: twenty times a system's trusted roots. A larger file is probably the wrong one."""
 
 
 def check_certificate(
-    section: Section[LoadBalancerKeys] | Section[ApiKeys], *, folder: Path, report: Report
+    section: ConfigSection[LoadBalancerKeys] | ConfigSection[ApiKeys], *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
-    """Return the absolute paths of the server's certificate and key; None for both: there is no usable pair.
+    """Return the absolute paths of the server's certificate and key, or two None if there is no usable pair.
 
     Args:
         section: `loadBalancerConfig`, or `api`.
-        folder: the folder in which relative paths start.
-        report: takes the faults and warnings.
+        directory: the directory in which relative paths start.
+        report: collects the errors and warnings.
     """
     given = {key for key in ("certificate", "privateKeyFile") if key in section.entries}
-    if not given or given & section.broken or _is_in_store(section, "certificate", folder, report):
+    if (
+        not given
+        or given & section.invalid_keys
+        or _report_if_in_windows_store(section, "certificate", directory, report)
+    ):
         return None, None
     if len(given) == 1:
         (one,) = given
         other = "privateKeyFile" if one == "certificate" else "certificate"
-        report.fault(section.place_of(one), f"{other} is missing; TLS needs both")
+        report.add_error(section.locate_key(one), f"{other} is missing; TLS needs both")
         return None, None
-    certificate = _absolute(folder, section.keys.certificate or "")
-    key = _absolute(folder, section.keys.private_key_file or "")
-    places = section.place_of("certificate"), section.place_of("privateKeyFile")
-    _check_pair(certificate, key, places=places, report=report)
+    certificate = _resolve_path(directory, section.keys.certificate or "")
+    key = _resolve_path(directory, section.keys.private_key_file or "")
+    places = section.locate_key("certificate"), section.locate_key("privateKeyFile")
+    _check_certificate_and_key(certificate, key, places=places, report=report)
     return certificate, key
 
 
 def check_client_certificate(
-    section: Section[KeysT], certificate: str | None, key: str | None, *, folder: Path, report: Report
+    section: ConfigSection[KeysT], certificate: str | None, key: str | None, *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
     """Return the absolute paths of the client's certificate and its key; None for a file that is not given.
 
@@ -66,141 +77,153 @@ def check_client_certificate(
         section: the keys with `clientCertificate` and `clientPrivateKeyFile`.
         certificate: the value of `clientCertificate`. Its file may hold the private key, too.
         key: the value of `clientPrivateKeyFile`.
-        folder: the folder in which relative paths start.
-        report: takes the faults and warnings.
+        directory: the directory in which relative paths start.
+        report: collects the errors and warnings.
     """
-    if section.broken & {"clientCertificate", "clientPrivateKeyFile"}:
+    if section.invalid_keys & {"clientCertificate", "clientPrivateKeyFile"}:
         return None, None
     if certificate is None:
         if key is not None:
-            place = section.place_of("clientPrivateKeyFile")
-            report.fault(place, "clientCertificate is missing; a key is useless without its certificate")
+            place = section.locate_key("clientPrivateKeyFile")
+            report.add_error(place, "clientCertificate is missing; a key is useless without its certificate")
         return None, None
-    if _is_in_store(section, "clientCertificate", folder, report):
+    if _report_if_in_windows_store(section, "clientCertificate", directory, report):
         return None, None
-    certificate = _absolute(folder, certificate)
-    key = None if key is None else _absolute(folder, key)
-    place = section.place_of("clientCertificate")
-    places = place, place if key is None else section.place_of("clientPrivateKeyFile")
-    _check_pair(certificate, key, places=places, report=report)
+    certificate = _resolve_path(directory, certificate)
+    key = None if key is None else _resolve_path(directory, key)
+    place = section.locate_key("clientCertificate")
+    places = place, place if key is None else section.locate_key("clientPrivateKeyFile")
+    _check_certificate_and_key(certificate, key, places=places, report=report)
     return certificate, key
 
 
-def check_authorities(section: Section[KeysT], file: str | None, *, folder: Path, report: Report) -> str | None:
+def check_ca_file(
+    section: ConfigSection[KeysT], file: str | None, *, directory: Path, report: ConfigReport
+) -> str | None:
     """Return the absolute path of the trusted certificates; None: none are named.
 
     Args:
         section: the keys with `caCertificateFile`.
         file: the value of `caCertificateFile`.
-        folder: the folder in which relative paths start.
-        report: takes the faults, and a warning when all certificates have expired.
+        directory: the directory in which relative paths start.
+        report: collects the errors, and a warning when all certificates have expired.
     """
     if file is None:
         return None
-    path, place = _absolute(folder, file), section.place_of("caCertificateFile")
-    content = _content(path, place=place, report=report)
+    path, place = _resolve_path(directory, file), section.locate_key("caCertificateFile")
+    content = _read_pem_file(path, place=place, report=report)
     if content is None:
         return path
     try:
-        ends = authorities_of(content).ends
+        ends = parse_ca_bundle(content).expiry_times
     except ValueError:
-        report.fault(place, f"{path} holds no certificate in PEM form")
+        report.add_error(place, f"{path} holds no certificate in PEM form")
         return path
     if ends and max(ends) < datetime.now(UTC):
         _warn(report, place, f"every certificate in {path} has expired, the last one on {max(ends):%Y-%m-%d}; renew it")
     return path
 
 
-def check_client_tls(agent: AgentSection, *, authorities: str | None, folder: Path, report: Report) -> ClientTls:
+def check_client_tls(
+    agent: AgentSection, *, default_ca_file: str | None, directory: Path, report: ConfigReport
+) -> ClientTls:
     """Return the certificates for TLS connections to an agent's members; report unusable files and useless keys.
 
     Args:
         agent: the agent as the file gives it.
-        authorities: absolute path of the trusted certificates for an agent that names none.
-        folder: the folder in which relative paths start.
-        report: takes the faults and warnings.
+        default_ca_file: absolute path of the trusted certificates for an agent that names none.
+        directory: the directory in which relative paths start.
+        report: collects the errors and warnings.
     """
     section, keys = agent.section, agent.section.keys
     certificate, key = check_client_certificate(
-        section, keys.client_certificate, keys.client_private_key_file, folder=folder, report=report
+        section, keys.client_certificate, keys.client_private_key_file, directory=directory, report=report
     )
-    own = check_authorities(section, keys.ca_certificate_file, folder=folder, report=report)
-    if not keys.use_tls and "useTLS" not in section.broken:
+    own = check_ca_file(section, keys.ca_certificate_file, directory=directory, report=report)
+    if not keys.use_tls and "useTLS" not in section.invalid_keys:
         for name in ("clientCertificate", "clientPrivateKeyFile", "caCertificateFile"):
             if name in section.entries:
-                report.warn(section.entries[name].key, "has no effect without useTLS: true")
+                report.warn(section.entries[name].key_place, "has no effect without useTLS: true")
     return ClientTls(
-        ca_certificate_file=own or authorities, client_certificate=certificate, client_private_key_file=key
+        ca_certificate_file=own or default_ca_file, client_certificate=certificate, client_private_key_file=key
     )
 
 
-def _is_in_store(section: Section[Any], key: str, folder: Path, report: Report) -> bool:
-    """Report a certificate in the store of Windows; tell whether it is one."""
+def _report_if_in_windows_store(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
+    """Report a key that names a certificate in the Windows certificate store; return whether it does."""
     name = section.entries[key].node.value if key in section.entries else ""
-    if not is_in_certificate_store(name) or seems_to_exist(folder / name):
+    if not is_in_certificate_store(name) or seems_to_exist(directory / name):
         return False
-    report.fault(section.place_of(key), "names a certificate in the store of Windows; write the path of a PEM file")
+    report.add_error(
+        section.locate_key(key), "names a certificate in the store of Windows; write the path of a PEM file"
+    )
     return True
 
 
-def _absolute(folder: Path, name: str) -> str:
+def _resolve_path(directory: Path, name: str) -> str:
     """Return the absolute path of a file, whose name may have the form of Windows."""
-    paths = [absolute(folder / path) for path in (name, name_on_linux(name))]
+    paths = [make_absolute(directory / path) for path in (name, to_linux_path(name))]
     return next((path for path in paths if seems_to_exist(path)), paths[0])
 
 
-def _content(file: str, *, place: Place, report: Report, is_secret: bool = False) -> bytes | None:
-    rules = PRIVATE_KEY if is_secret else UNCHECKED
-    read = read_private_file(file, rules, Need.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_BYTES + 1)
+def _read_pem_file(file: str, *, place: PlaceInFile, report: ConfigReport, is_secret: bool = False) -> bytes | None:
+    rules = PRIVATE_KEY_RULES if is_secret else UNCHECKED_RULES
+    read = read_private_file(
+        file, rules, FileRequirement.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_PEM_FILE_BYTES + 1
+    )
     if read is None:
         return None
-    if len(read.content) > MAX_BYTES:
-        report.fault(place, f"{file} is larger than {MAX_BYTES >> 20} MiB; name a file of certificates or keys")
+    if len(read.content) > MAX_PEM_FILE_BYTES:
+        report.add_error(
+            place, f"{file} is larger than {MAX_PEM_FILE_BYTES >> 20} MiB; name a file of certificates or keys"
+        )
         return None
     return read.content
 
 
-def _check_pair(certificate: str, key: str | None, *, places: tuple[Place, Place], report: Report) -> None:
-    """Report the faults of a certificate and its key. Without a key file, the certificate's file holds the key."""
+def _check_certificate_and_key(
+    certificate: str, key: str | None, *, places: tuple[PlaceInFile, PlaceInFile], report: ConfigReport
+) -> None:
+    """Report the errors of a certificate and its key. Without a key file, the certificate's file holds the key."""
     place, key_place = places
-    chain = _content(certificate, place=place, report=report, is_secret=key is None)
-    secret = chain if key is None else _content(key, place=key_place, report=report, is_secret=True)
+    chain = _read_pem_file(certificate, place=place, report=report, is_secret=key is None)
+    secret = chain if key is None else _read_pem_file(key, place=key_place, report=report, is_secret=True)
     if chain is None or secret is None:
         return
     try:
-        leaf = identity_of(chain, secret).certificate
+        leaf = parse_certified_key(chain, secret).certificate
     except UnusablePemError as error:
-        is_keys = error.fault in {PemFault.NO_KEY, PemFault.OTHER_KEY}
-        report.fault(key_place if is_keys else place, _fault_message(error.fault, certificate, key))
+        is_keys = error.problem in {PemProblem.NO_KEY, PemProblem.OTHER_KEY}
+        report.add_error(key_place if is_keys else place, _describe_pem_problem(error.problem, certificate, key))
         return
     if not may_sign(leaf):
         what = "peers with gRPC's own library refuse it, because its keyUsage lacks digitalSignature"
         _warn(report, place, f"{certificate}: {what}; reissue it with that")
-    _warn_of_time(certificate, leaf, place=place, report=report)
+    _warn_of_validity_period(certificate, leaf, place=place, report=report)
 
 
-def _fault_message(fault: PemFault, certificate: str, key: str | None) -> str:
-    match fault:
-        case PemFault.NO_CERTIFICATE:
+def _describe_pem_problem(problem: PemProblem, certificate: str, key: str | None) -> str:
+    match problem:
+        case PemProblem.NO_CERTIFICATE:
             return f"{certificate} is not a certificate chain in PEM form"
-        case PemFault.UNUSABLE_KIND:
-            return f"gRPC cannot use {certificate}; it supports {USABLE_KINDS}"
-        case PemFault.NOT_FOR_SIGNING:
+        case PemProblem.UNUSABLE_KIND:
+            return f"gRPC cannot use {certificate}; it supports {SUPPORTED_KEY_TYPES}"
+        case PemProblem.NOT_FOR_SIGNING:
             return f"gRPC cannot use {certificate}: its keyUsage lacks digitalSignature; reissue it with that"
-        case PemFault.NO_KEY if key is None:
+        case PemProblem.NO_KEY if key is None:
             remedy = "add one without a password, or name its file in clientPrivateKeyFile"
             return f"{certificate} holds no private key, or only one with a password; {remedy}"
-        case PemFault.NO_KEY:
+        case PemProblem.NO_KEY:
             return f"{key} holds no private key in PEM form, or only one with a password"
-        case PemFault.OTHER_KEY if key is None:
+        case PemProblem.OTHER_KEY if key is None:
             return f"the private key in {certificate} does not belong to its first certificate; put that one first"
-        case PemFault.OTHER_KEY:
+        case PemProblem.OTHER_KEY:
             return f"{key} does not belong to {certificate}"
         case _:
-            assert_never(fault)
+            assert_never(problem)
 
 
-def _warn_of_time(file: str, leaf: x509.Certificate, *, place: Place, report: Report) -> None:
+def _warn_of_validity_period(file: str, leaf: x509.Certificate, *, place: PlaceInFile, report: ConfigReport) -> None:
     now = datetime.now(UTC)
     if now > leaf.not_valid_after_utc:
         _warn(report, place, f"{file} has expired on {leaf.not_valid_after_utc:%Y-%m-%d}; renew it")
@@ -208,5 +231,5 @@ def _warn_of_time(file: str, leaf: x509.Certificate, *, place: Place, report: Re
         _warn(report, place, f"{file} is not valid before {leaf.not_valid_before_utc:%Y-%m-%d}")
 
 
-def _warn(report: Report, place: Place, message: str) -> None:
-    report.warn(place, one_line(message))
+def _warn(report: ConfigReport, place: PlaceInFile, message: str) -> None:
+    report.warn(place, escape_unprintable(message))

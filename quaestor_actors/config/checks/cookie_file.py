@@ -5,58 +5,70 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import Need, read_private_file
+from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.util.paths import absolute
-from quaestor_actors.util.secret_file import PRIVATE
+from quaestor_actors.util.paths import make_absolute
+from quaestor_actors.util.secret_file import PRIVATE_RULES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
     from quaestor_actors.config.keys.models import ClusterKeys
-    from quaestor_actors.config.keys.sections import Section
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.keys.sections import ConfigSection
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 COOKIE_BYTES: Final = 32
-"""The length of the key that is derived from it."""
+"""The length of a cookie, which is that of the key derived from it."""
 
 
 def check_cookie_file(
-    section: Section[ClusterKeys], *, is_needed: bool, folder: Path, environ: Mapping[str, str], report: Report
+    section: ConfigSection[ClusterKeys],
+    *,
+    is_needed: bool,
+    directory: Path,
+    environ: Mapping[str, str],
+    report: ConfigReport,
 ) -> str | None:
-    """Return the absolute path of the cookie; None: no file is named. Report an unusable one.
+    """Return the absolute path of the cookie file, or None if none is configured. Report an unusable file.
 
     Args:
         section: the keys of `clusterConfig`.
         is_needed: whether there are other hosts, which need the same cookie.
-        folder: the folder in which relative paths start.
+        directory: the directory in which relative paths start.
         environ: the environment of this process. With a cookie in it, the file is not checked.
-        report: takes the faults.
+        report: collects the errors.
     """
-    is_checked = COOKIE_VARIABLE not in environ and "cookieFile" not in section.broken
+    is_checked = COOKIE_VARIABLE not in environ and "cookieFile" not in section.invalid_keys
     if section.keys.cookie_file is None:
         if is_needed and is_checked:
             message = (
-                f"needs cookieFile, which all hosts share; {_how_to_make('cookie')}, and copy it to the others, "
+                f"needs cookieFile, which all hosts share; {_describe_cookie_creation('cookie')}, "
+                "and copy it to the others, "
                 f"or set {COOKIE_VARIABLE} in the environment"
             )
-            report.fault(section.place_of("hosts"), message)
+            report.add_error(section.locate_key("hosts"), message)
         return None
-    path = absolute(folder / section.keys.cookie_file)
+    path = make_absolute(directory / section.keys.cookie_file)
     if is_checked:
-        _check_file(path, place=section.place_of("cookieFile"), report=report)
+        _check_file(path, place=section.locate_key("cookieFile"), report=report)
     return path
 
 
-def _how_to_make(path: str) -> str:
+def _describe_cookie_creation(path: str) -> str:
     return f"make one on one host with: (umask 077; head -c {COOKIE_BYTES} /dev/urandom > {shlex.quote(path)})"
 
 
-def _check_file(path: str, *, place: Place, report: Report) -> None:
-    to_make = f"{_how_to_make(path)}, and copy it to the others"
+def _check_file(path: str, *, place: PlaceInFile, report: ConfigReport) -> None:
+    to_make = f"{_describe_cookie_creation(path)}, and copy it to the others"
     file = read_private_file(
-        path, PRIVATE, Need.ALWAYS, to_make=to_make, place=place, report=report, max_bytes=COOKIE_BYTES
+        path,
+        PRIVATE_RULES,
+        FileRequirement.ALWAYS,
+        creation_hint=to_make,
+        place=place,
+        report=report,
+        max_bytes=COOKIE_BYTES,
     )
     if file is not None and (size := file.status.st_size) != COOKIE_BYTES:
-        report.fault(place, f"{path} has {size} bytes instead of {COOKIE_BYTES}; {_how_to_make(path)}")
+        report.add_error(place, f"{path} has {size} bytes instead of {COOKIE_BYTES}; {_describe_cookie_creation(path)}")

@@ -1,4 +1,4 @@
-"""Checks the keys of an agent that runs by the clock."""
+"""Checks the keys of a job, which is an agent that runs on a schedule."""
 
 from __future__ import annotations
 
@@ -11,42 +11,46 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
 
 
 MAX_JOBS: Final = 500
-"""The status of a host has the last runs of each job, and must fit into one message."""
+"""The maximum number of jobs. A host's status has the last runs of each job, and must fit into one message."""
 
 
-def check_job_count(agents: Iterable[AgentSection], report: Report) -> None:
-    """Report the first job that is too many."""
+def check_job_count(agents: Iterable[AgentSection], report: ConfigReport) -> None:
+    """Report the first job that exceeds `MAX_JOBS`."""
     jobs = [agent.section.entries["schedule"] for agent in agents if "schedule" in agent.section.entries]
     if len(jobs) > MAX_JOBS:
-        report.fault(jobs[MAX_JOBS].key, f"a cluster can have {MAX_JOBS} jobs, and this one has {len(jobs)}")
+        report.add_error(jobs[MAX_JOBS].key_place, f"a cluster can have {MAX_JOBS} jobs, and this one has {len(jobs)}")
 
 
-def check_job(agent: AgentSection, report: Report, *, is_one_off: bool) -> None:
+def check_job(agent: AgentSection, report: ConfigReport, *, is_one_off: bool) -> None:
     """Report keys of a job on a service, and keys of a service on a job.
 
     Args:
         agent: the agent as the file gives it.
-        report: takes the errors.
+        report: collects the errors.
         is_one_off: another agent depends on it with `completed`.
     """
     section = agent.section
     if "schedule" not in section.entries:
-        for key in () if "schedule" in section.broken else JOB_KEYS & section.entries.keys():
+        for key in () if "schedule" in section.invalid_keys else JOB_KEYS & section.entries.keys():
             if key != "maxRunSeconds":
-                report.fault(section.entries[key].key, "only a job has this key; add schedule, or remove this")
+                report.add_error(
+                    section.entries[key].key_place, "only a job has this key; add schedule, or remove this"
+                )
             elif not is_one_off:
                 remedy = "add schedule, let another agent depend on this one with completed, or remove this"
-                report.fault(section.entries[key].key, f"only a job or a one-off step has this key; {remedy}")
+                report.add_error(section.entries[key].key_place, f"only a job or a one-off step has this key; {remedy}")
         return
     if agent.agent_type in {KEY_VALUE_STORE, LOAD_BALANCER}:
-        report.fault(section.entries["schedule"].key, f"{agent.agent_type} runs all the time; remove this")
+        report.add_error(section.entries["schedule"].key_place, f"{agent.agent_type} runs all the time; remove this")
         return
     for key in SERVICE_KEYS & section.entries.keys():
         message = "has no meaning beside schedule: a job has one process for each run, and no health check; remove this"
-        report.fault(section.entries[key].key, message)
-    if agent.floating is not None and agent.floating.count != 1:
-        report.fault(section.entries["floating"].part("count").value, "a floating job runs on one host; remove count")
+        report.add_error(section.entries[key].key_place, message)
+    if agent.floating_spec is not None and agent.floating_spec.count != 1:
+        report.add_error(
+            section.entries["floating"].find_child("count").value_place, "a floating job runs on one host; remove count"
+        )

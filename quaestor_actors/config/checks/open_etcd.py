@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.etcd.exposure import OPEN, REMEDY, find_open_addresses
+from quaestor_actors.core.etcd.exposure import OPEN_ETCD_REMEDY, OPEN_ETCD_WARNING, find_open_addresses
 from quaestor_actors.core.spec import KEY_VALUE_STORE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
     from quaestor_actors.core.spec import ClusterSpec
 
 
 def warn_of_open_etcd(
-    spec: ClusterSpec, agents: Iterable[AgentSection], environ: Mapping[str, str], report: Report
+    spec: ClusterSpec, agents: Iterable[AgentSection], environ: Mapping[str, str], report: ConfigReport
 ) -> None:
-    """Warn if the arguments of the cluster's etcd leave it open. Only `doctor` can see that of an external one."""
+    """Warn if the arguments of the cluster's etcd leave it open. Only `doctor` can check an external etcd."""
     if addresses := find_open_addresses(spec, environ):
         place = next(agent.type_place for agent in agents if agent.agent_type == KEY_VALUE_STORE)
-        report.warn(place, f"{OPEN}, at {', '.join(addresses)}; {REMEDY}")
+        report.warn(place, f"{OPEN_ETCD_WARNING}, at {', '.join(addresses)}; {OPEN_ETCD_REMEDY}")

@@ -10,30 +10,30 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claim:
-    """One program listens on a port."""
+class PortClaim:
+    """A port on which one program will listen."""
 
     owner: str
     host_name: str
     port: int
-    place: Place | None
-    """None: the claim is in another file."""
+    place: PlaceInFile | None
+    """The place of the port in the file; None if the claim is in another file."""
     hosts: frozenset[str] = frozenset()
     """The hosts of the cluster on which the program runs; empty: all of them."""
 
 
-def claims_of(agents: Iterable[AgentSection], *, host_name: str | None = None) -> list[Claim]:
+def list_port_claims(agents: Iterable[AgentSection], *, host_name: str | None = None) -> list[PortClaim]:
     """Return the ports that agents claim, in file order. A given `host_name` replaces those of the agents."""
     return [
-        Claim(
+        PortClaim(
             owner=agent.agent_type or "another agent",
             host_name=host_name or agent.section.keys.host_name,
             port=port,
-            place=agent.section.entries["ports"].item(at),
+            place=agent.section.entries["ports"].locate_item(at),
             hosts=frozenset(agent.hosts),
         )
         for agent in agents
@@ -41,44 +41,48 @@ def claims_of(agents: Iterable[AgentSection], *, host_name: str | None = None) -
     ]
 
 
-def check_port_count(agent: AgentSection, report: Report) -> None:
+def check_port_count(agent: AgentSection, report: ConfigReport) -> None:
     """Report a number of ports that differs from the number of processes, unless there are no ports at all."""
     section = agent.section
     ports, count = section.keys.ports, section.keys.process_count
-    if section.broken & {"ports", "processCount"}:
+    if section.invalid_keys & {"ports", "processCount"}:
         return
     # An agent with no processes keeps its ports for the next time that it is scaled up.
     if not ports or count in {0, len(ports)}:
         return
-    source = "processCount" if agent.floating is None else "the count of floating"
+    source = "processCount" if agent.floating_spec is None else "the count of floating"
     message = (
         f"{len(ports)} {'port' if len(ports) == 1 else 'ports'} for {count} "
         f"{'process' if count == 1 else 'processes'}; name as many as {source}, or none"
     )
-    report.fault(section.place_of("ports"), message)
+    report.add_error(section.locate_key("ports"), message)
 
 
-def check_claims(claims: Iterable[Claim], *, report: Report, same_interface: Callable[[str, str], bool]) -> None:
+def check_port_conflicts(
+    claims: Iterable[PortClaim], *, report: ConfigReport, is_same_interface: Callable[[str, str], bool]
+) -> None:
     """Report every claim on a port that an earlier claim has on the same interface."""
-    earlier: dict[int, list[Claim]] = {}
+    earlier: dict[int, list[PortClaim]] = {}
     for claim in claims:
         taken = [
             other
             for other in earlier.get(claim.port, [])
-            if _share_a_host(other, claim) and same_interface(other.host_name, claim.host_name)
+            if _have_common_host(other, claim) and is_same_interface(other.host_name, claim.host_name)
         ]
         if taken and claim.place is not None:
-            where = f", in {taken[0].place.line_from(claim.place)}" if taken[0].place is not None else ""
-            report.fault(claim.place, f"port {claim.port} is taken by {taken[0].owner}{where}; use another one")
+            where = (
+                f", in {taken[0].place.describe_line_relative_to(claim.place)}" if taken[0].place is not None else ""
+            )
+            report.add_error(claim.place, f"port {claim.port} is taken by {taken[0].owner}{where}; use another one")
         earlier.setdefault(claim.port, []).append(claim)
 
 
-def _share_a_host(one: Claim, other: Claim) -> bool:
+def _have_common_host(one: PortClaim, other: PortClaim) -> bool:
     return not one.hosts or not other.hosts or bool(one.hosts & other.hosts)
 
 
-def on_this_machine(one: str, other: str) -> bool:
-    """Tell whether two names of this machine may mean one interface. Only two different addresses cannot."""
+def may_be_same_interface(one: str, other: str) -> bool:
+    """Return whether two names of this machine may mean one interface. Only two different addresses cannot."""
     try:
         first, second = (
             ipaddress.ip_address("127.0.0.1" if name.lower() == "localhost" else name) for name in (one, other)
@@ -88,11 +92,11 @@ def on_this_machine(one: str, other: str) -> bool:
     return first == second or first.is_unspecified or second.is_unspecified
 
 
-def on_same_host(one: str, other: str) -> bool:
-    """Tell whether two names mean the same host, judged by their text alone."""
-    return host_key(one) == host_key(other)
+def is_same_host(one: str, other: str) -> bool:
+    """Return whether two names mean the same host, judged by their text alone."""
+    return normalize_host_name(one) == normalize_host_name(other)
 
 
-def host_key(name: str) -> str:
+def normalize_host_name(name: str) -> str:
     """Return a key that all names of one host share, judged by their text alone."""
     return "127.0.0.1" if name.lower() == "localhost" else name.lower()

@@ -5,54 +5,56 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.keys.models import PROBE_KEYS
-from quaestor_actors.config.yaml.values import TRUTHS, shown
+from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
 from quaestor_actors.core.probe import ProbeKind
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-ASSUME_HEALTHY = "QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"
-"""With the value `true` there are no health checks: for all agents, or for the agent that has the variable."""
+ASSUME_HEALTHY_VARIABLE = "QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"
+"""The variable that, if `true`, turns health checks off: for all agents, or for the agent that has it."""
 
-_TRUTHS: Final = {**TRUTHS, "1": True, "0": False, "": False}
+_BOOLEAN_VALUES: Final = {**BOOLEAN_WORDS, "1": True, "0": False, "": False}
 
 
-def warn_of_switch(variables: Mapping[str, str], place: Place, report: Report) -> None:
+def warn_of_invalid_health_switch(variables: Mapping[str, str], place: PlaceInFile, report: ConfigReport) -> None:
     """Warn of a meaningless value of the variable that turns health checks off.
 
     Args:
         variables: the environment of this process, or the variables of an agent.
         place: the place of the variables in the file, or the file as a whole.
-        report: takes the warning.
+        report: collects the warning.
     """
-    if assumes_health(variables) is None:
-        found = shown(variables[ASSUME_HEALTHY])
-        report.warn(place, f"{ASSUME_HEALTHY} is '{found}', which has no effect; write true or false")
+    if parse_assume_healthy(variables) is None:
+        found = format_safe_excerpt(variables[ASSUME_HEALTHY_VARIABLE])
+        report.warn(place, f"{ASSUME_HEALTHY_VARIABLE} is '{found}', which has no effect; write true or false")
 
 
-def check_probe(agent: AgentSection, report: Report) -> None:
+def check_probe(agent: AgentSection, report: ConfigReport) -> None:
     """Report keys that do not fit the kind of health check, and missing ones."""
     section = agent.section
-    warn_of_switch(section.keys.environment_variables, section.place_of("environmentVariables"), report)
-    if "probe" in section.broken:
+    warn_of_invalid_health_switch(
+        section.keys.environment_variables, section.locate_key("environmentVariables"), report
+    )
+    if "probe" in section.invalid_keys:
         return
     kind = section.keys.probe
     for key, needed in PROBE_KEYS.items():
         if key in section.entries and kind is not needed:
             found = f"found probe {kind}" if "probe" in section.entries else f"and {kind} is the default"
-            report.fault(
-                section.entries[key].key,
+            report.add_error(
+                section.entries[key].key_place,
                 f"only probe {needed} has this key, {found}; set probe to {needed}, or remove this",
             )
-    if kind is ProbeKind.EXEC and "probeCommand" not in section.entries.keys() | section.broken:
-        report.fault(
-            section.place_of("probe"), "needs probeCommand, a command that exits with 0 if the member is healthy"
+    if kind is ProbeKind.EXEC and "probeCommand" not in section.entries.keys() | section.invalid_keys:
+        report.add_error(
+            section.locate_key("probe"), "needs probeCommand, a command that exits with 0 if the member is healthy"
         )
 
 
-def assumes_health(variables: Mapping[str, str]) -> bool | None:
-    """Return the value of the variable, False if it is missing; None: its value is meaningless."""
-    return _TRUTHS.get(variables.get(ASSUME_HEALTHY, "").strip().lower())
+def parse_assume_healthy(variables: Mapping[str, str]) -> bool | None:
+    """Return the value of `ASSUME_HEALTHY_VARIABLE`: False if it is unset, None if its value is no boolean."""
+    return _BOOLEAN_VALUES.get(variables.get(ASSUME_HEALTHY_VARIABLE, "").strip().lower())

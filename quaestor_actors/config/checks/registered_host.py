@@ -10,11 +10,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
     from quaestor_actors.core.spec import StoreSpec
 
 
-def registered_host(agent: AgentSection, own_host: str | None) -> str:
+def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
     """Return the host name of an agent.
 
     A registered agent without `hostName` is at this machine's name in the list of etcd's hosts. So that list is all
@@ -24,26 +24,30 @@ def registered_host(agent: AgentSection, own_host: str | None) -> str:
         agent: the agent as the file gives it.
         own_host: the name of this machine in the list of etcd's hosts; None: there is no such list.
     """
-    is_own_given = {"hostName"} & (agent.section.entries.keys() | agent.section.broken)
+    is_own_given = {"hostName"} & (agent.section.entries.keys() | agent.section.invalid_keys)
     if own_host is None or is_own_given or not is_registered(agent):
         return agent.section.keys.host_name
     return own_host
 
 
 def warn_of_loopback(
-    agents: Iterable[AgentSection], *, own_host: str | None, stores: Iterable[StoreSpec], report: Report
+    agents: Iterable[AgentSection], *, own_host: str | None, stores: Iterable[StoreSpec], report: ConfigReport
 ) -> None:
-    """Warn of agents that a shared registry would hold under a loopback name, which means another machine elsewhere."""
+    """Warn of agents that a shared registry would list under a loopback name, which other machines misread."""
     is_shared = any(not is_loopback(host) for store in stores for host, _ in store.endpoints)
     for agent in agents:
-        host = registered_host(agent, own_host)
+        host = choose_registered_host(agent, own_host)
         if is_shared and is_registered(agent) and is_loopback(host):
-            place = agent.section.entries["hostName"].value if "hostName" in agent.section.entries else agent.type_place
+            place = (
+                agent.section.entries["hostName"].value_place
+                if "hostName" in agent.section.entries
+                else agent.type_place
+            )
             message = f"other machines would look for {host} on themselves; set hostName"
             report.warn(place, message)
 
 
 def is_registered(agent: AgentSection) -> bool:
-    """Tell whether the members of an agent belong in the registry."""
+    """Return whether the members of an agent belong in the registry."""
     keys = agent.section.keys
     return bool(keys.service_names) and not keys.exclude_from_service_registry and not agent.is_builtin_balancer

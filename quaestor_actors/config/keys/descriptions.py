@@ -366,4 +366,4 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "essential": "The cluster stops on this host with exit code 1 if the actor is given up. Default: false.",
     },
 }
-"""By section of the file, then by key."""
+"""The description of each key, by section of the file and then by key."""

@@ -1,4 +1,4 @@
-"""One key of a YAML mapping, with its value and their places."""
+"""One key of a YAML mapping, with its value and the places of both in the file."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ from dataclasses import dataclass
 
 import yaml
 
-from quaestor_actors.config.yaml.report import Place, place_of
-from quaestor_actors.config.yaml.values import shown
+from quaestor_actors.config.yaml.report import PlaceInFile, locate_node
+from quaestor_actors.config.yaml.values import format_safe_excerpt
 
 
-def key_path(path: str, key: str) -> str:
+def join_key_path(path: str, key: str) -> str:
     """Return the path of a key below a path."""
-    return f"{path}.{shown(key)}" if path else shown(key)
+    return f"{path}.{format_safe_excerpt(key)}" if path else format_safe_excerpt(key)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyEntry:
     """One key of a mapping and its value."""
 
-    key: Place
-    value: Place
+    key_place: PlaceInFile
+    value_place: PlaceInFile
     node: yaml.Node
 
-    def item(self, index: int) -> Place:
-        """Return the place of an item of a list."""
-        return place_of(self.node.value[index], f"{self.value.path}[{index}]")
+    def locate_item(self, index: int) -> PlaceInFile:
+        """Return the place in the file of an item of a list."""
+        return locate_node(self.node.value[index], f"{self.value_place.path}[{index}]")
 
-    def part(self, name: str) -> KeyEntry:
+    def find_child(self, name: str) -> KeyEntry:
         """Return the entry of a mapping under a name, or the item of a list with that text, in any case.
 
         Raises:
@@ -36,10 +36,10 @@ class KeyEntry:
         if isinstance(self.node, yaml.MappingNode):
             for key, value in self.node.value:
                 if isinstance(key, yaml.ScalarNode) and key.value.lower() == name.lower():
-                    path = key_path(self.value.path, key.value)
-                    return KeyEntry(key=place_of(key, path), value=place_of(value, path), node=value)
+                    path = join_key_path(self.value_place.path, key.value)
+                    return KeyEntry(key_place=locate_node(key, path), value_place=locate_node(value, path), node=value)
         elif isinstance(self.node, yaml.SequenceNode):
             for index, item in enumerate(self.node.value):
                 if isinstance(item, yaml.ScalarNode) and item.value.lower() == name.lower():
-                    return KeyEntry(key=self.item(index), value=self.item(index), node=item)
+                    return KeyEntry(key_place=self.locate_item(index), value_place=self.locate_item(index), node=item)
         raise KeyError(name)

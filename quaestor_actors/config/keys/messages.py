@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.keys.synonyms import advice_on, our_key, our_word
-from quaestor_actors.config.yaml.values import described, is_null, number_in, shown
+from quaestor_actors.config.keys.synonyms import find_advice_for_key, find_key_for_synonym, find_value_for_synonym
+from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null, parse_number
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from pydantic_core import ErrorDetails
 
-_EXPECTED: Final = {
+_EXPECTED_BY_ERROR_TYPE: Final = {
     "int_type": "a whole number",
     "float_type": "a number",
     "finite_number": "a finite number",
@@ -26,37 +26,37 @@ _EXPECTED: Final = {
     "tuple_type": "a list",
     "dict_type": "a mapping",
 }
-_BOUNDS: Final = {
+_BOUNDS_BY_ERROR_TYPE: Final = {
     "greater_than": ("gt", "a number above"),
     "greater_than_equal": ("ge", "a number not below"),
     "less_than_equal": ("le", "a number not above"),
 }
-_LIKE: Final = 0.7
-"""The share of equal letters, from 0 to 1. `prot` and `port` are above it, `secrets` and `useTLS` below."""
+_SIMILARITY_THRESHOLD: Final = 0.7
+"""The similarity, 0 to 1, of a misspelt key. `prot` and `port` are above it, `secrets` and `useTLS` below."""
 
-_FEW: Final = 20
-"""The most keys that a message lists."""
+_MAX_LISTED_KEYS: Final = 20
+"""The maximum number of keys that a message lists."""
 
-_LISTED: Final = 8
-"""The most names that a message lists."""
+_MAX_LISTED_NAMES: Final = 8
+"""The maximum number of names that a message lists."""
 
 
-def error_message(error: ErrorDetails, node: yaml.Node) -> str:
+def describe_validation_error(error: ErrorDetails, node: yaml.Node) -> str:
     """Return the message for an error of pydantic about the value at a node."""
     kind = error["type"]
     if kind == "rule":
         return error["msg"]
     if kind == "expected":
-        return f"expected {error['msg']}, found {described(node)}{_word_hint(error['msg'], node)}"
-    if kind in _BOUNDS:
-        name, expected = _BOUNDS[kind]
+        return f"expected {error['msg']}, found {describe_node(node)}{_suggest_our_value(error['msg'], node)}"
+    if kind in _BOUNDS_BY_ERROR_TYPE:
+        name, expected = _BOUNDS_BY_ERROR_TYPE[kind]
         limit = error.get("ctx", {})[name]
-        return f"expected {expected} {limit:.0f}, found {described(node).removeprefix('the number ')}"
-    expected = _EXPECTED.get(kind, "another value")
-    return f"expected {expected}, found {described(node)}{_hint(kind, node)}"
+        return f"expected {expected} {limit:.0f}, found {describe_node(node).removeprefix('the number ')}"
+    expected = _EXPECTED_BY_ERROR_TYPE.get(kind, "another value")
+    return f"expected {expected}, found {describe_node(node)}{_build_type_hint(kind, node)}"
 
 
-def _hint(kind: str, node: yaml.Node) -> str:
+def _build_type_hint(kind: str, node: yaml.Node) -> str:
     match kind, node:
         case "int_type", yaml.ScalarNode() if re.fullmatch(r"\d+ *- *\d+", node.value):
             return " (the lower port comes first)"
@@ -64,69 +64,71 @@ def _hint(kind: str, node: yaml.Node) -> str:
             return " (write only the number, with a decimal point; the key names the unit)"
         case "string_type", yaml.ScalarNode():
             return " (write '' for empty text)" if is_null(node) else " (put it in quotes)"
-        case "string_type", yaml.SequenceNode() if texts := _texts(node):
-            return f" (write {shown(shlex.join(texts))})"
+        case "string_type", yaml.SequenceNode() if texts := _list_text_items(node):
+            return f" (write {format_safe_excerpt(shlex.join(texts))})"
         case "string_type", yaml.CollectionNode(flow_style=True):
             return " (put it in quotes)"
-        case "dict_type", yaml.SequenceNode() if (texts := _texts(node)) and all("=" in text for text in texts):
-            return f" (write {shown(texts[0].replace('=', ': ', 1))}, without `-`)"
+        case "dict_type", yaml.SequenceNode() if (texts := _list_text_items(node)) and all(
+            "=" in text for text in texts
+        ):
+            return f" (write {format_safe_excerpt(texts[0].replace('=', ': ', 1))}, without `-`)"
         case _:
             return ""
 
 
 def _has_more_than_a_number(text: str) -> bool:
-    return isinstance(number_in(text), str) and re.match(r"\s*[-+]?\.?\d", text) is not None
+    return isinstance(parse_number(text), str) and re.match(r"\s*[-+]?\.?\d", text) is not None
 
 
-def _texts(node: yaml.SequenceNode) -> list[str]:
+def _list_text_items(node: yaml.SequenceNode) -> list[str]:
     """Return the items of a list if all of them are text, else an empty list."""
     texts = [item.value for item in node.value if isinstance(item, yaml.ScalarNode)]
     return texts if len(texts) == len(node.value) else []
 
 
-def _word_hint(words: str, node: yaml.Node) -> str:
-    """Return a hint at our word for another tool's word, if it is among the expected words."""
-    ours = our_word(node.value, re.findall(r"\w+", words)) if isinstance(node, yaml.ScalarNode) else None
+def _suggest_our_value(words: str, node: yaml.Node) -> str:
+    """Return a hint with our equivalent of another tool's value, if that is among the expected values."""
+    ours = find_value_for_synonym(node.value, re.findall(r"\w+", words)) if isinstance(node, yaml.ScalarNode) else None
     return "" if ours is None else f" (write {ours})"
 
 
-def key_hint(node: yaml.Node) -> str:
+def suggest_key_syntax(node: yaml.Node) -> str:
     """Return a hint at the right form of `name:demo` and `name = demo`; empty: the text is not of that kind."""
     found = re.match(r"([A-Za-z]\w*)\s*[:=]\s*(\S.*)", node.value) if isinstance(node, yaml.ScalarNode) else None
-    return "" if found is None else f" (write {shown(f'{found[1]}: {found[2]}')})"
+    return "" if found is None else f" (write {format_safe_excerpt(f'{found[1]}: {found[2]}')})"
 
 
-def listed(names: Sequence[str]) -> str:
-    """Return names as a message lists them, and `...` for all but the first few."""
-    return ", ".join(names[:_LISTED]) + (", ..." if len(names) > _LISTED else "")
+def format_name_list(names: Sequence[str]) -> str:
+    """Join names for a message, with `...` in place of all but the first few."""
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (", ..." if len(names) > _MAX_LISTED_NAMES else "")
 
 
-def name_hint(name: str, known: Sequence[str]) -> str:
+def suggest_known_name(name: str, known: Sequence[str]) -> str:
     """Return a hint at the known name that is similar to an unknown one, else a list of the known names."""
     by_lower = {each.lower(): each for each in known}
     close = get_close_matches(name.lower()[:100], by_lower, n=1)
-    return f"did you mean {by_lower[close[0]]}?" if close else f"known are {listed(known)}"
+    return f"did you mean {by_lower[close[0]]}?" if close else f"known are {format_name_list(known)}"
 
 
-def probably_meant(key: str, known: tuple[str, ...]) -> str | None:
+def guess_intended_key(key: str, known: tuple[str, ...]) -> str | None:
     """Return the known key that is similar to an unknown one, or has that name in other tools; None: there is none."""
-    if ours := our_key(key, known):
+    if ours := find_key_for_synonym(key, known):
         return ours
     by_lower = {name.lower(): name for name in known}
-    close = get_close_matches(key.lower()[:100], by_lower, n=1, cutoff=_LIKE)
+    close = get_close_matches(key.lower()[:100], by_lower, n=1, cutoff=_SIMILARITY_THRESHOLD)
     return by_lower[close[0]] if close else None
 
 
-def unknown_key(key: str, known: tuple[str, ...]) -> str:
+def describe_unknown_key(key: str, known: tuple[str, ...]) -> str:
     """Return the message for an unknown key."""
     if key == "<<":
         return "YAML 1.2 has no merge key `<<`; use agentDefaults, or write the keys out"
-    if our_key(key, known) is None and (note := advice_on(key)):
-        return f"unknown key ({note})"
-    if meant := probably_meant(key, known):
-        is_command = meant == "executablePath" and our_key(key, known) is not None
+    if find_key_for_synonym(key, known) is None and (advice := find_advice_for_key(key)):
+        return f"unknown key ({advice})"
+    if meant := guess_intended_key(key, known):
+        is_command = meant == "executablePath" and find_key_for_synonym(key, known) is not None
         more = " Its arguments go into commandLineArguments" if is_command else ""
         return f"unknown key (did you mean {meant}?{more})"
-    if len(known) > _FEW:
+    if len(known) > _MAX_LISTED_KEYS:
         return "unknown key (`quaestor schema` lists all keys)"
     return f"unknown key (known are {', '.join(known)})"

@@ -10,114 +10,145 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.keys.entries import key_path
-from quaestor_actors.config.yaml.report import Report, place_of
-from quaestor_actors.config.yaml.values import scalar_value
+from quaestor_actors.config.keys.entries import join_key_path
+from quaestor_actors.config.yaml.report import ConfigReport, locate_node
+from quaestor_actors.config.yaml.values import parse_scalar
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-Pairs = list[tuple[yaml.Node, yaml.Node]]
+NodePairs = list[tuple[yaml.Node, yaml.Node]]
 
-_WITHOUT_EFFECT: Final = {
+_IGNORED_KEY_WARNINGS: Final = {
     "logging": "has no effect; use clusterConfig.logLevel",
     "bootstrapcluster": "has no effect; remove it",
 }
-"""Keys beside `agents` that .NET or the original's first release reads."""
+"""The warning for each top-level key that only .NET or the original project's first release reads."""
 
-_BALANCERS: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
-"""The programs of the original's balancer."""
+_BALANCER_PROGRAM_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
+"""The pattern of the paths of the original project's balancer programs."""
 
 _PROCESS_KEYS: Final = frozenset(
     {"executablepath", "commandlinearguments", "environmentvariables", "recyclingintervalhours"}
 )
 
 
-def with_current_keys(root: yaml.Node, report: Report, *, is_run: bool) -> yaml.Node:
+def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_agents: bool) -> yaml.Node:
     """Return a document with the keys of this project; warn of keys without effect.
 
     Args:
         root: the document; it is not changed.
-        report: takes the warnings.
-        is_run: the cluster starts the agents. A balancer that runs alone only balances them.
+        report: collects the warnings.
+        starts_agents: the cluster starts the agents. A balancer that runs alone only balances them.
     """
     if not isinstance(root, yaml.MappingNode):
         return root
-    hours = _entries(_value(root, "clusterconfig"), "memberrecyclingintervalhours")
-    pairs: Pairs = []
+    recycling_hours = _find_entries(_find_value(root, "clusterconfig"), "memberrecyclingintervalhours")
+    pairs: NodePairs = []
     for key, value in root.value:
-        match _name(key):
-            case "serverconfig" if _value(root, "loadbalancerconfig") is None:
-                pairs.append((_scalar(key, "loadBalancerConfig"), value))
+        match _get_lowercase_key(key):
+            case "serverconfig" if _find_value(root, "loadbalancerconfig") is None:
+                pairs.append((_build_scalar_node(key, "loadBalancerConfig"), value))
             case "serverconfig":
-                report.warn(place_of(key, key.value), "has no effect beside loadBalancerConfig; remove it")
-            case name if name in _WITHOUT_EFFECT:
-                report.warn(place_of(key, key.value), _WITHOUT_EFFECT[name])
-            case "clusterconfig" if hours and isinstance(value, yaml.MappingNode):
-                pairs.append((key, _mapping(value, [pair for pair in value.value if pair not in hours])))
+                report.warn(locate_node(key, key.value), "has no effect beside loadBalancerConfig; remove it")
+            case name if name in _IGNORED_KEY_WARNINGS:
+                report.warn(locate_node(key, key.value), _IGNORED_KEY_WARNINGS[name])
+            case "clusterconfig" if recycling_hours and isinstance(value, yaml.MappingNode):
+                pairs.append(
+                    (key, _build_mapping_node(value, [pair for pair in value.value if pair not in recycling_hours]))
+                )
             case "agents":
-                pairs.append((key, _agents(value, hours, key.value, report if is_run else Report(file=""))))
+                pairs.append(
+                    (
+                        key,
+                        _translate_agents(
+                            value, recycling_hours, key.value, report if starts_agents else ConfigReport(file="")
+                        ),
+                    )
+                )
             case _:
                 pairs.append((key, value))
-    return _mapping(root, pairs)
+    return _build_mapping_node(root, pairs)
 
 
-def _agents(node: yaml.Node, hours: Pairs, path: str, report: Report) -> yaml.Node:
-    """Return the agents of a document, as a list or a mapping like the original."""
+def _translate_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, report: ConfigReport) -> yaml.Node:
+    """Translate the agents of a document, and keep their form: a list or a mapping."""
     if isinstance(node, yaml.MappingNode):
         named = [
-            (key, _agent(value, _text(key), hours, key_path(path, _text(key)), report)) for key, value in node.value
+            (
+                key,
+                _translate_agent(
+                    value, _get_scalar_text(key), recycling_hours, join_key_path(path, _get_scalar_text(key)), report
+                ),
+            )
+            for key, value in node.value
         ]
-        return _mapping(node, named)
+        return _build_mapping_node(node, named)
     if isinstance(node, yaml.SequenceNode):
-        listed = [_agent(item, "", hours, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
+        listed = [
+            _translate_agent(item, "", recycling_hours, f"{path}[{at}]", report) for at, item in enumerate(node.value)
+        ]
         return yaml.SequenceNode(node.tag, listed, node.start_mark, node.end_mark, node.flow_style)
     return node
 
 
-def _agent(node: yaml.Node, name: str, hours: Pairs, path: str, report: Report) -> yaml.Node:
-    """Return an agent; `hours` is the original's key with one recycling interval for all agents."""
+def _translate_agent(
+    node: yaml.Node, name: str, recycling_hours: NodePairs, path: str, report: ConfigReport
+) -> yaml.Node:
+    """Translate an agent. `recycling_hours` is the original's key with one recycling interval for all agents."""
     if not isinstance(node, yaml.MappingNode):
         return node
-    agent_type = _text(_value(node, "agenttype")) or name
-    program = _value(node, "executablepath")
+    agent_type = _get_scalar_text(_find_value(node, "agenttype")) or name
+    program = _find_value(node, "executablepath")
     pairs = [pair for pair in node.value if not _is_default_wait(pair)]
-    if agent_type == LOAD_BALANCER and program is not None and _BALANCERS.fullmatch(_text(program)):
+    if (
+        agent_type == LOAD_BALANCER
+        and program is not None
+        and _BALANCER_PROGRAM_PATTERN.fullmatch(_get_scalar_text(program))
+    ):
         message = "a Windows program; the built-in balancer runs instead"
-        report.warn(place_of(program, key_path(path, "executablePath")), message)
-        pairs = [pair for pair in pairs if _name(pair[0]) not in _PROCESS_KEYS]
-    elif agent_type not in {LOAD_BALANCER, KEY_VALUE_STORE} and _value(node, "recyclingintervalhours") is None:
-        pairs += [(_scalar(key, "recyclingIntervalHours"), value) for key, value in hours]
-    return _mapping(node, pairs)
+        report.warn(locate_node(program, join_key_path(path, "executablePath")), message)
+        pairs = [pair for pair in pairs if _get_lowercase_key(pair[0]) not in _PROCESS_KEYS]
+    elif agent_type not in {LOAD_BALANCER, KEY_VALUE_STORE} and _find_value(node, "recyclingintervalhours") is None:
+        pairs += [(_build_scalar_node(key, "recyclingIntervalHours"), value) for key, value in recycling_hours]
+    return _build_mapping_node(node, pairs)
 
 
-def _entries(node: yaml.Node | None, name: str) -> Pairs:
-    """Return the entries of a mapping under a name in small letters."""
-    return [pair for pair in node.value if _name(pair[0]) == name] if isinstance(node, yaml.MappingNode) else []
+def _find_entries(node: yaml.Node | None, name: str) -> NodePairs:
+    """Return the entries of a mapping whose key, in lower case, is `name`."""
+    return (
+        [pair for pair in node.value if _get_lowercase_key(pair[0]) == name]
+        if isinstance(node, yaml.MappingNode)
+        else []
+    )
 
 
-def _value(node: yaml.Node, name: str) -> yaml.Node | None:
-    return next((value for _, value in _entries(node, name)), None)
+def _find_value(node: yaml.Node, name: str) -> yaml.Node | None:
+    return next((value for _, value in _find_entries(node, name)), None)
 
 
 def _is_default_wait(pair: tuple[yaml.Node, yaml.Node]) -> bool:
-    """Tell whether an entry is `startupWaitSeconds: 0`, which means the default in the original project."""
+    """Return whether an entry is `startupWaitSeconds: 0`, which means the default in the original project."""
     key, value = pair
-    return _name(key) == "startupwaitseconds" and isinstance(value, yaml.ScalarNode) and scalar_value(value) == 0
+    return (
+        _get_lowercase_key(key) == "startupwaitseconds"
+        and isinstance(value, yaml.ScalarNode)
+        and parse_scalar(value) == 0
+    )
 
 
-def _name(key: yaml.Node) -> str:
-    return _text(key).lower()
+def _get_lowercase_key(key: yaml.Node) -> str:
+    return _get_scalar_text(key).lower()
 
 
-def _text(node: yaml.Node | None) -> str:
+def _get_scalar_text(node: yaml.Node | None) -> str:
     return node.value if isinstance(node, yaml.ScalarNode) else ""
 
 
-def _scalar(node: yaml.Node, text: str) -> yaml.Node:
+def _build_scalar_node(node: yaml.Node, text: str) -> yaml.Node:
     return yaml.ScalarNode(node.tag, text, node.start_mark, node.end_mark)
 
 
-def _mapping(node: yaml.MappingNode, pairs: Iterable[tuple[yaml.Node, yaml.Node]]) -> yaml.Node:
+def _build_mapping_node(node: yaml.MappingNode, pairs: Iterable[tuple[yaml.Node, yaml.Node]]) -> yaml.Node:
     return yaml.MappingNode(node.tag, list(pairs), node.start_mark, node.end_mark, node.flow_style)

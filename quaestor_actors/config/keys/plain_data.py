@@ -1,4 +1,4 @@
-"""Reads data of the user's own, whose names mean nothing to the reader of the configuration."""
+"""Reads free-form data of the user, whose keys have no meaning to the configuration loader."""
 
 from __future__ import annotations
 
@@ -7,29 +7,29 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from quaestor_actors.config.keys.entries import key_path
-from quaestor_actors.config.yaml.report import place_of
-from quaestor_actors.config.yaml.values import described, scalar_value
+from quaestor_actors.config.keys.entries import join_key_path
+from quaestor_actors.config.yaml.report import locate_node
+from quaestor_actors.config.yaml.values import describe_node, parse_scalar
 
 if TYPE_CHECKING:
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def plain_data(node: yaml.Node, path: str, report: Report) -> Any:
+def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Any:
     """Return a node as plain data, with real lists; report repeated names, and what JSON cannot hold."""
     if isinstance(node, yaml.SequenceNode):
-        return [plain_data(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
+        return [read_plain_data(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
     if not isinstance(node, yaml.MappingNode):
-        value = scalar_value(node)
+        value = parse_scalar(node)
         if isinstance(value, float) and not math.isfinite(value):
-            report.fault(place_of(node, path), f"expected a finite number, found {described(node)}")
+            report.add_error(locate_node(node, path), f"expected a finite number, found {describe_node(node)}")
         return value
     found: dict[str, Any] = {}
     for key, value in node.value:
         if not isinstance(key, yaml.ScalarNode):
-            report.fault(place_of(key, path), "expected text as the key")
+            report.add_error(locate_node(key, path), "expected text as the key")
         elif key.value in found:
-            report.fault(place_of(key, key_path(path, key.value)), "duplicate key; remove one")
+            report.add_error(locate_node(key, join_key_path(path, key.value)), "duplicate key; remove one")
         else:
-            found[key.value] = plain_data(value, key_path(path, key.value), report)
+            found[key.value] = read_plain_data(value, join_key_path(path, key.value), report)
     return found

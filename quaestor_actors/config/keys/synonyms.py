@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
 
-# In small letters without `_` and `-`, as `_compared` returns them.
-_KEYS: Final = {
+# The synonyms are in lower case and without `_` and `-`, as `_normalize_name` returns them.
+_SYNONYMS_BY_KEY: Final = {
     "adminPort": "port",
     "address": "host hostname ip",
     "agentDefaults": "common defaults",
@@ -98,7 +98,7 @@ _KEYS: Final = {
     "workingDirectory": "chdir cwd dir directory folder workdir workingdir",
 }
 
-_NOTES: Final = {
+_FOREIGN_KEYS_BY_ADVICE: Final = {
     "each member has its own output file, which `quaestor logs` shows": (
         "errorfile logdriver logfile logging mergelogs outfile redirectstderr standarderror standardoutput "
         "stderrlogfile stdoutlogfile"
@@ -114,7 +114,7 @@ _NOTES: Final = {
     "dependsOn sets the order of starts": "order priority",
 }
 
-_WORDS: Final = {
+_SYNONYMS_BY_VALUE: Final = {
     "completed": "done exited finished servicecompletedsuccessfully",
     "debug": "all trace verbose",
     "error": "critical err fatal",
@@ -131,7 +131,7 @@ _WORDS: Final = {
 }
 
 
-def _by_synonym(table: Mapping[str, str]) -> dict[str, list[str]]:
+def _index_by_synonym(table: Mapping[str, str]) -> dict[str, list[str]]:
     found = defaultdict(list)
     for ours, others in table.items():
         for other in others.split():
@@ -139,29 +139,29 @@ def _by_synonym(table: Mapping[str, str]) -> dict[str, list[str]]:
     return dict(found)
 
 
-_OUR_KEYS: Final = _by_synonym(_KEYS)
-_OUR_NOTES: Final = _by_synonym(_NOTES)
-_OUR_WORDS: Final = _by_synonym(_WORDS)
+_KEYS_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_KEY)
+_ADVICE_BY_FOREIGN_KEY: Final = _index_by_synonym(_FOREIGN_KEYS_BY_ADVICE)
+_VALUES_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_VALUE)
 
 
-def our_key(name: str, known: Container[str]) -> str | None:
+def find_key_for_synonym(name: str, known: Container[str]) -> str | None:
     """Return the known key that has this name in other tools; None: there is none."""
-    return _first(_OUR_KEYS, name, known)
+    return _find_first_known(_KEYS_BY_SYNONYM, name, known)
 
 
-def our_word(word: str, known: Container[str]) -> str | None:
+def find_value_for_synonym(word: str, known: Container[str]) -> str | None:
     """Return the known value of a key that has this name in other tools; None: there is none."""
-    return _first(_OUR_WORDS, word, known)
+    return _find_first_known(_VALUES_BY_SYNONYM, word, known)
 
 
-def advice_on(name: str) -> str | None:
+def find_advice_for_key(name: str) -> str | None:
     """Return advice on another tool's key that has no counterpart here; None: the key is unknown."""
-    return next(iter(_OUR_NOTES.get(_compared(name), ())), None)
+    return next(iter(_ADVICE_BY_FOREIGN_KEY.get(_normalize_name(name), ())), None)
 
 
-def _first(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:
-    return next((ours for ours in table.get(_compared(name), ()) if ours in known), None)
+def _find_first_known(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:
+    return next((ours for ours in table.get(_normalize_name(name), ()) if ours in known), None)
 
 
-def _compared(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return re.sub("[^a-z0-9]", "", name[:100].lower())

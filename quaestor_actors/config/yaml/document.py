@@ -1,4 +1,4 @@
-"""Reads a file into YAML nodes: safely, with limits to size and depth, and with a place for every fault."""
+"""Reads a file into YAML nodes: safely, with limits to size and depth, and with a place for every error."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.yaml.loader import MAX_DEPTH, MAX_NODES, PLAIN_TAG, STANDARD_TAGS, Loader
-from quaestor_actors.config.yaml.report import Place, Report
-from quaestor_actors.config.yaml.syntax_errors import cause_of, place_of_mark
-from quaestor_actors.config.yaml.text import STAND_IN, Text, decoded
+from quaestor_actors.config.yaml.loader import MAX_DEPTH, MAX_NODES, PLAIN_TAG, STANDARD_TAGS, LimitedYamlLoader
+from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
+from quaestor_actors.config.yaml.syntax_errors import convert_yaml_position, explain_syntax_error
+from quaestor_actors.config.yaml.text import REPLACEMENT_CHARACTER, DecodedFile, decode_yaml_file
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 
@@ -19,53 +19,55 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-MAX_BYTES: Final = 2 * 1024 * 1024
-"""Several thousand agents. A larger file takes too long to read, and makes messages between actors too large."""
+MAX_CONFIG_BYTES: Final = 2 * 1024 * 1024
+"""The size limit, enough for thousands of agents. More reads too slowly, and makes actor messages too large."""
 
-_NO_TEXT: Final = re.compile("[\0\ud800-\udfff]")
+_FORBIDDEN_CHARACTER_PATTERN: Final = re.compile("[\0\ud800-\udfff]")
 
 
-def read_document(file: Path, report: Report) -> yaml.Node | None:
-    """Return the root node of a file; None: the report has a fault.
+def read_document(file: Path, report: ConfigReport) -> yaml.Node | None:
+    """Return the root node of a file, or None after reporting an error.
 
     Args:
         file: the file to read.
-        report: takes the faults. A tree that is returned has no faults, and is within the limits.
+        report: collects the errors. A tree that is returned has no errors, and is within the limits.
     """
-    raw = read_bytes(file, report)
-    return None if raw is None else document_of(raw, report)
+    raw = read_config_bytes(file, report)
+    return None if raw is None else parse_document(raw, report)
 
 
-def document_of(raw: bytes, report: Report, *, may_be_empty: bool = False) -> yaml.Node | None:
-    """Return the root node of a file's content; as `read_document`. A file that may be empty has no root then."""
-    text = decoded(raw, report)
-    root = None if text is None else _compose(text, report, may_be_empty=may_be_empty)
-    if text is None or root is None or not _is_valid(root, report):
+def parse_document(raw: bytes, report: ConfigReport, *, may_be_empty: bool = False) -> yaml.Node | None:
+    """Parse a file's content as `read_document` does. With `may_be_empty`, an empty file gives None and no error."""
+    text = decode_yaml_file(raw, report)
+    root = None if text is None else _compose_nodes(text, report, may_be_empty=may_be_empty)
+    if text is None or root is None or not _validate_tree(root, report):
         return None
-    return root if not text.unreadable or _is_utf8(root, text, report) else None
+    return root if not text.invalid_bytes or _validate_utf8(root, text, report) else None
 
 
-def read_bytes(file: Path, report: Report) -> bytes | None:
-    """Return the content of a file; None: the report has a fault.
+def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
+    """Return the content of a file, or None after reporting an error.
 
     Raises:
         UnresponsiveError: the file does not answer.
     """
     try:
-        raw = bounded.read(file.absolute(), _read_if_regular, file)
+        raw = bounded.read_with_timeout(file.absolute(), _read_if_regular, file)
     except UnresponsiveError:
         raise
     except (FileNotFoundError, NotADirectoryError):
-        report.fault(Place(), "there is no such file")
+        report.add_error(PlaceInFile(), "there is no such file")
         return None
     except OSError as error:
-        report.fault(Place(), f"cannot be read: {error.strerror}")
+        report.add_error(PlaceInFile(), f"cannot be read: {error.strerror}")
         return None
     if raw is None:
-        report.fault(Place(), "not a regular file")
+        report.add_error(PlaceInFile(), "not a regular file")
         return None
-    if len(raw) > MAX_BYTES:
-        report.fault(Place(), f"larger than {MAX_BYTES >> 20} MiB, which is too large for a configuration")
+    if len(raw) > MAX_CONFIG_BYTES:
+        report.add_error(
+            PlaceInFile(), f"larger than {MAX_CONFIG_BYTES >> 20} MiB, which is too large for a configuration"
+        )
         return None
     return raw
 
@@ -75,67 +77,75 @@ def _read_if_regular(file: Path) -> bytes | None:
     if not stat.S_ISREG(file.stat().st_mode):
         return None
     with file.open("rb") as stream:
-        return stream.read(MAX_BYTES + 1)
+        return stream.read(MAX_CONFIG_BYTES + 1)
 
 
-def _compose(content: Text, report: Report, *, may_be_empty: bool) -> yaml.Node | None:
+def _compose_nodes(content: DecodedFile, report: ConfigReport, *, may_be_empty: bool) -> yaml.Node | None:
     text = content.text
-    loader = Loader(text, report.file)
+    loader = LimitedYamlLoader(text, report.file)
     try:
         root = loader.get_single_node()
     except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark or loader.get_mark()
-        place, cause = cause_of(error, text, mark)
-        report.fault(place, f"not valid YAML: {cause}")
-        content.report_unreadable(report)
+        position = error.problem_mark or error.context_mark or loader.get_mark()
+        place, cause = explain_syntax_error(error, text, position)
+        report.add_error(place, f"not valid YAML: {cause}")
+        content.report_invalid_byte(report)
         return None
     except (ValueError, OverflowError):
         # PyYAML passes escapes like "\UFFFFFFFF" and endless version numbers to chr() and int() unchecked.
-        report.fault(place_of_mark(loader.get_mark()), "not valid YAML: a number or an escape is out of range")
+        report.add_error(
+            convert_yaml_position(loader.get_mark()), "not valid YAML: a number or an escape is out of range"
+        )
         return None
     finally:
         loader.dispose()
     if root is None and not may_be_empty:
-        report.fault(Place(), "the file is empty")
+        report.add_error(PlaceInFile(), "the file is empty")
     return root
 
 
-def _is_valid(root: yaml.Node, report: Report) -> bool:
-    """Report tags, forbidden characters, and trees that are too large."""
-    before = len(report.faults)
+def _validate_tree(root: yaml.Node, report: ConfigReport) -> bool:
+    """Report tags, forbidden characters and trees that are too large; return whether there are none."""
+    before = len(report.errors)
     seen: set[int] = set()
-    for visited, (node, depth) in enumerate(_walk(root), 1):
+    for visited, (node, depth) in enumerate(_walk_nodes(root), 1):
         if visited > MAX_NODES or depth > MAX_DEPTH:
-            place = place_of_mark(node.start_mark)
-            report.fault(place, "aliases expand into too many values; write the values out")
+            place = convert_yaml_position(node.start_mark)
+            report.add_error(place, "aliases expand into too many values; write the values out")
             break
         if id(node) not in seen:
             seen.add(id(node))
             _check_node(node, report)
-    return len(report.faults) == before
+    return len(report.errors) == before
 
 
-def _walk(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
+def _walk_nodes(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
     """Yield all nodes with their depth, as if every alias were a copy."""
-    waiting = [(root, 1)]
-    while waiting:
-        node, depth = waiting.pop()
+    stack = [(root, 1)]
+    while stack:
+        node, depth = stack.pop()
         yield node, depth
         if isinstance(node, yaml.MappingNode):
-            waiting.extend((part, depth + 1) for pair in node.value for part in pair)
+            stack.extend((part, depth + 1) for pair in node.value for part in pair)
         elif isinstance(node, yaml.SequenceNode):
-            waiting.extend((item, depth + 1) for item in node.value)
+            stack.extend((item, depth + 1) for item in node.value)
 
 
-def _check_node(node: yaml.Node, report: Report) -> None:
+def _check_node(node: yaml.Node, report: ConfigReport) -> None:
     if node.tag not in {PLAIN_TAG, STANDARD_TAGS[type(node)]}:
-        report.fault(place_of_mark(node.start_mark), "tags (`!...`) are not used here; remove it")
-    if isinstance(node, yaml.ScalarNode) and _NO_TEXT.search(node.value):
-        report.fault(place_of_mark(node.start_mark), "an escape for a character that text cannot hold; remove it")
+        report.add_error(convert_yaml_position(node.start_mark), "tags (`!...`) are not used here; remove it")
+    if isinstance(node, yaml.ScalarNode) and _FORBIDDEN_CHARACTER_PATTERN.search(node.value):
+        report.add_error(
+            convert_yaml_position(node.start_mark), "an escape for a character that text cannot hold; remove it"
+        )
 
 
-def _is_utf8(root: yaml.Node, text: Text, report: Report) -> bool:
-    """Report the first byte in a key or a value that is not UTF-8."""
-    scalars = [node for node, _ in _walk(root) if isinstance(node, yaml.ScalarNode) and STAND_IN in node.value]
+def _validate_utf8(root: yaml.Node, text: DecodedFile, report: ConfigReport) -> bool:
+    """Report the first byte in a key or a value that is not UTF-8; return whether there is none."""
+    scalars = [
+        node
+        for node, _ in _walk_nodes(root)
+        if isinstance(node, yaml.ScalarNode) and REPLACEMENT_CHARACTER in node.value
+    ]
     places = sorted((node.start_mark.index, node.end_mark.index) for node in scalars)
-    return not any(text.report_unreadable(report, start=start, end=end) for start, end in places)
+    return not any(text.report_invalid_byte(report, start=start, end=end) for start, end in places)

@@ -16,7 +16,7 @@ PLAIN_TAG: Final = "plain"
 
 MAX_DEPTH: Final = 40
 MAX_NODES: Final = 400_000
-"""The most nodes in a document, where each alias counts as a copy of its anchor's value."""
+"""The maximum number of nodes in a document, where each alias counts as a copy of its anchor's value."""
 
 STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
     yaml.ScalarNode: "tag:yaml.org,2002:str",
@@ -25,27 +25,27 @@ STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
 }
 
 # PyYAML ends its text with a NUL.
-_WORD: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
+_PLAIN_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
 _WORD_IN_BRACKETS: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
-_LINE: Final = re.compile(rf"{_WORD}(?:[ \t]+(?!#){_WORD})*")
+_PLAIN_LINE_PATTERN: Final = re.compile(rf"{_PLAIN_WORD_PATTERN}(?:[ \t]+(?!#){_PLAIN_WORD_PATTERN})*")
 _LINE_IN_BRACKETS: Final = re.compile(rf"{_WORD_IN_BRACKETS}(?:[ \t]+(?!#){_WORD_IN_BRACKETS})*")
-_PAIR: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
-_NOTHING_MORE: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
+_SURROGATE_PAIR_PATTERN: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
+_TRAILING_BLANKS_PATTERN: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
 
 
-class Loader(yaml.SafeLoader):
-    """Composes the nodes of a text."""
+class LimitedYamlLoader(yaml.SafeLoader):
+    """A YAML loader that only composes nodes, with limits to their number and depth."""
 
     def __init__(self, text: str, file: str = "") -> None:
         super().__init__(text)
         self.name = file
         self._depth = 0
-        self._nodes = 0
+        self._node_count = 0
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         """Return the next node; raise an error if the nodes are too many or too deep."""
-        self._nodes += 1
-        if self._nodes > MAX_NODES:
+        self._node_count += 1
+        if self._node_count > MAX_NODES:
             problem = f"more than {MAX_NODES} values, which is too much for a configuration"
             raise yaml.composer.ComposerError(problem=problem, problem_mark=self.get_mark())
         self._depth += 1
@@ -67,32 +67,34 @@ class Loader(yaml.SafeLoader):
     def scan_flow_scalar(self, style: str) -> yaml.ScalarToken:
         """Scan text in quotes. JSON writes a character beyond U+FFFF as two escapes, which are joined here."""
         token = super().scan_flow_scalar(style)
-        token.value = _PAIR.sub(lambda pair: pair[0].encode("utf-16", "surrogatepass").decode("utf-16"), token.value)
+        token.value = _SURROGATE_PAIR_PATTERN.sub(
+            lambda pair: pair[0].encode("utf-16", "surrogatepass").decode("utf-16"), token.value
+        )
         return token
 
     def scan_to_next_token(self) -> None:
         """Skip spaces, tabs, line breaks and comments."""
         super().scan_to_next_token()
-        while self.peek() == "\t" and (blanks := self._blanks()):
+        while self.peek() == "\t" and (blanks := self._count_skippable_blanks()):
             self.forward(blanks)
             super().scan_to_next_token()
 
-    def _blanks(self) -> int:
+    def _count_skippable_blanks(self) -> int:
         """Return the number of blanks that are not indentation: within a line, in brackets, or without a token."""
         if self.flow_level or not self.allow_simple_key:
             return 1
-        found = _NOTHING_MORE.match(self.buffer, self.pointer)
+        found = _TRAILING_BLANKS_PATTERN.match(self.buffer, self.pointer)
         return 0 if found is None else len(found[0])
 
     def scan_block_scalar_ignored_line(self, start_mark: yaml.Mark) -> None:
         """Skip to the first line of a text that begins with `|` or `>`."""
-        if found := _NOTHING_MORE.match(self.buffer, self.pointer):
+        if found := _TRAILING_BLANKS_PATTERN.match(self.buffer, self.pointer):
             self.forward(len(found[0]))
         super().scan_block_scalar_ignored_line(start_mark)
 
     def scan_plain(self) -> yaml.ScalarToken:
         """Scan text without quotes, which may continue on the next lines."""
-        pattern = _LINE_IN_BRACKETS if self.flow_level else _LINE
+        pattern = _LINE_IN_BRACKETS if self.flow_level else _PLAIN_LINE_PATTERN
         start = end = self.get_mark()
         indent = self.indent + 1
         parts: list[str] = []

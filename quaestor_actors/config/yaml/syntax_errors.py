@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, Protocol
 
-from quaestor_actors.config.yaml.report import ODD_SPACE, Place, one_line
+from quaestor_actors.config.yaml.report import SPECIAL_SPACE_PATTERN, PlaceInFile, escape_unprintable
 from quaestor_actors.config.yaml.text import LINE_BREAK
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ _REMEDIES: Final = (
 )
 
 # The beginnings of lines that do not belong in the file, and the remedy.
-_STRANGERS: Final = (
+_FOREIGN_LINE_REMEDIES: Final = (
     (
         r"(?:<{7}|={7}|>{7})(?: |$)",
         "a mark of an unfinished merge; choose one side, and remove the marks",
@@ -35,55 +35,57 @@ _STRANGERS: Final = (
     (r"```", "a line of Markdown around the file; remove it"),
 )
 
-_ODD_SPACE: Final = re.compile(rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({ODD_SPACE})")
-"""A special space that YAML reads as a letter, where it needs a plain one: in the indentation or after a colon."""
+_MISPLACED_SPECIAL_SPACE: Final = re.compile(rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({SPECIAL_SPACE_PATTERN})")
+"""A special space that YAML reads as text where it needs a plain space: in the indentation or after a colon."""
 
-_NO_SPACE: Final = re.compile(r"[ \t]*(?:- +)*(?:([A-Za-z]\w*:)(?=[^\s/\\:])|(-)(?=[A-Za-z]\w*:(?:\s|$)))")
+_MISSING_SPACE_PATTERN: Final = re.compile(r"[ \t]*(?:- +)*(?:([A-Za-z]\w*:)(?=[^\s/\\:])|(-)(?=[A-Za-z]\w*:(?:\s|$)))")
 """A key or a dash without a space after it."""
 
 
-class Mark(Protocol):
-    """A place in PyYAML's form."""
+class YamlPosition(Protocol):
+    """A position in a text as PyYAML counts it, from 0."""
 
     line: int
     column: int
 
 
-def place_of_mark(mark: Mark) -> Place:
-    """Return a place of PyYAML's, counted as in editors."""
-    return Place(line=mark.line + 1, column=mark.column + 1)
+def convert_yaml_position(position: YamlPosition) -> PlaceInFile:
+    """Convert a position from PyYAML into a place that is counted from 1, as in editors."""
+    return PlaceInFile(line=position.line + 1, column=position.column + 1)
 
 
-def cause_of(error: yaml.MarkedYAMLError, text: str, mark: Mark) -> tuple[Place, str]:
+def explain_syntax_error(error: yaml.MarkedYAMLError, text: str, position: YamlPosition) -> tuple[PlaceInFile, str]:
     """Return the place and the cause of the first error in a YAML text.
 
     Args:
         error: the error from PyYAML.
         text: the whole text.
-        mark: the place where PyYAML noticed the error.
+        position: the place where PyYAML noticed the error.
     """
-    lines = LINE_BREAK.split(text)[: mark.line + 1]
+    lines = LINE_BREAK.split(text)[: position.line + 1]
     written = [(number, line) for number, line in enumerate(lines, 1) if line.strip() and line.lstrip()[0] != "#"]
     # PyYAML may notice the error in a line only at the next one.
     for number, line in reversed(written[-2:]):
-        if found := _in_line(line):
+        if found := _find_error_in_line(line):
             column, cause = found
-            return Place(line=number, column=column), cause
-    return place_of_mark(mark), _remedy(error, lines[mark.line] if mark.line < len(lines) else "", mark.column)
+            return PlaceInFile(line=number, column=column), cause
+    return convert_yaml_position(position), _suggest_remedy(
+        error, lines[position.line] if position.line < len(lines) else "", position.column
+    )
 
 
-def _in_line(line: str) -> tuple[int, str] | None:
-    for beginning, remedy in _STRANGERS:
+def _find_error_in_line(line: str) -> tuple[int, str] | None:
+    for beginning, remedy in _FOREIGN_LINE_REMEDIES:
         if re.match(beginning, line):
             return 1, remedy
-    if found := _ODD_SPACE.match(line):
-        return found.start(1) + 1, f"a {one_line(found[1]).strip('<>')} here; type an ordinary space"
-    if found := _NO_SPACE.match(line):
+    if found := _MISPLACED_SPECIAL_SPACE.match(line):
+        return found.start(1) + 1, f"a {escape_unprintable(found[1]).strip('<>')} here; type an ordinary space"
+    if found := _MISSING_SPACE_PATTERN.match(line):
         return found.end() + 1, f"a space is missing after `{found[1] or found[2]}`"
     return None
 
 
-def _remedy(error: yaml.MarkedYAMLError, line: str, column: int) -> str:
+def _suggest_remedy(error: yaml.MarkedYAMLError, line: str, column: int) -> str:
     problem = error.problem or error.context or "the text is not YAML"
     if line[column:].startswith("\t"):
         return "a tab here; use a space" if line[:column].strip() else "a tab in the indentation; use spaces"

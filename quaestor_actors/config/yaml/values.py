@@ -11,111 +11,111 @@ from typing import Final
 import yaml
 
 from quaestor_actors.config.yaml.loader import PLAIN_TAG
-from quaestor_actors.config.yaml.report import one_line
-from quaestor_actors.core.secrets.configuration_masking import MASK, masked
+from quaestor_actors.config.yaml.report import escape_unprintable
+from quaestor_actors.core.secrets.configuration_masking import MASK, mask_secrets
 
 Scalar = str | int | float | bool | None
 Value = Scalar | tuple["Value", ...] | dict[str, "Value"]
 
 _WEBHOOK_PATH: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
-"""A long path is the password of most webhooks."""
-_READ: Final = 1000
-"""So much of a long text is searched for secrets: far more than is shown."""
+"""The pattern of a URL with a long path, which is the password of most webhooks."""
+_SECRET_SEARCH_LENGTH: Final = 1000
+"""The number of characters of a long text that are searched for secrets: far more than a message shows."""
 
-_NULL: Final = frozenset({"", "~", "null", "Null", "NULL"})
-_TRUE: Final = frozenset({"true", "True", "TRUE"})
-_FALSE: Final = frozenset({"false", "False", "FALSE"})
-TRUTHS: Final = {
+_NULL_WORDS: Final = frozenset({"", "~", "null", "Null", "NULL"})
+_TRUE_WORDS: Final = frozenset({"true", "True", "TRUE"})
+_FALSE_WORDS: Final = frozenset({"false", "False", "FALSE"})
+BOOLEAN_WORDS: Final = {
     **dict.fromkeys(("true", "yes", "on", "y"), True),
     **dict.fromkeys(("false", "no", "off", "n"), False),
 }
-"""The words for booleans in YAML 1.1, in small letters."""
+"""The boolean for each of YAML 1.1's boolean words, in lower case."""
 
 # The lengths are limited, so that every number is quick to convert and can be printed.
-_INTEGER: Final = re.compile(r"[-+]?[0-9]{1,300}", re.ASCII)
-_BASED: Final = re.compile(r"0o[0-7]{1,100}|0x[0-9a-fA-F]{1,100}", re.ASCII)
-_FLOAT: Final = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?", re.ASCII)
-_SEPARATOR: Final = re.compile(r"(?<=[0-9])_(?=[0-9])")
-_SPECIAL: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)", re.ASCII)
-_SHOWN: Final = 60
+_INTEGER_PATTERN: Final = re.compile(r"[-+]?[0-9]{1,300}", re.ASCII)
+_OCTAL_OR_HEX_PATTERN: Final = re.compile(r"0o[0-7]{1,100}|0x[0-9a-fA-F]{1,100}", re.ASCII)
+_FLOAT_PATTERN: Final = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?", re.ASCII)
+_DIGIT_SEPARATOR_PATTERN: Final = re.compile(r"(?<=[0-9])_(?=[0-9])")
+_INF_OR_NAN_PATTERN: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)", re.ASCII)
+_MAX_EXCERPT_LENGTH: Final = 60
 
 
-def scalar_value(node: yaml.Node) -> Scalar:
+def parse_scalar(node: yaml.Node) -> Scalar:
     """Return the value of a scalar node: the meaning of plain text, else the text itself."""
     text: str = node.value
     if node.tag != PLAIN_TAG:
         return text
-    if text in _NULL:
+    if text in _NULL_WORDS:
         return None
-    if text in _TRUE or text in _FALSE:
-        return text in _TRUE
-    return _number_or_text(text)
+    if text in _TRUE_WORDS or text in _FALSE_WORDS:
+        return text in _TRUE_WORDS
+    return _parse_number_or_keep_text(text)
 
 
-def _number_or_text(text: str) -> str | int | float:
-    if _INTEGER.fullmatch(text):
+def _parse_number_or_keep_text(text: str) -> str | int | float:
+    if _INTEGER_PATTERN.fullmatch(text):
         return int(text)
-    if _BASED.fullmatch(text):
+    if _OCTAL_OR_HEX_PATTERN.fullmatch(text):
         return int(text, 0)
-    if _FLOAT.fullmatch(text):
+    if _FLOAT_PATTERN.fullmatch(text):
         return float(text)
-    if _SPECIAL.fullmatch(text):
+    if _INF_OR_NAN_PATTERN.fullmatch(text):
         return float(text.replace(".", ""))
     return text
 
 
-def number_in(text: str) -> str | int | float:
+def parse_number(text: str) -> str | int | float:
     """Return the number in a text where a number is expected, else the text. `1_000` is a number in YAML 1.1."""
-    return _number_or_text(_SEPARATOR.sub("", text.strip()))
+    return _parse_number_or_keep_text(_DIGIT_SEPARATOR_PATTERN.sub("", text.strip()))
 
 
-def truth_in(text: str) -> str | bool:
+def parse_boolean(text: str) -> str | bool:
     """Return the boolean in a text where a boolean is expected, in YAML 1.1 or 1.2, else the text."""
-    return TRUTHS.get(text.strip().lower(), text)
+    return BOOLEAN_WORDS.get(text.strip().lower(), text)
 
 
 def is_null(node: yaml.Node) -> bool:
-    """Tell whether the node is an empty value, `null` or `~`."""
-    return isinstance(node, yaml.ScalarNode) and scalar_value(node) is None
+    """Return whether the node is an empty value, `null` or `~`."""
+    return isinstance(node, yaml.ScalarNode) and parse_scalar(node) is None
 
 
-def plain_value(node: yaml.Node, *, as_written: bool = False) -> Value:
+def to_plain_value(node: yaml.Node, *, keeps_text: bool = False) -> Value:
     """Return the node as plain data: lists become tuples, and the keys of mappings text.
 
     Args:
         node: part of a tree from `read_document`, whose depth is limited.
-        as_written: keep the text of numbers and booleans.
+        keeps_text: keep the text of numbers and booleans.
     """
     if isinstance(node, yaml.MappingNode):
         pairs = ((key, value) for key, value in node.value if isinstance(key, yaml.ScalarNode))
-        return {key.value: plain_value(value, as_written=as_written) for key, value in pairs}
+        return {key.value: to_plain_value(value, keeps_text=keeps_text) for key, value in pairs}
     if isinstance(node, yaml.SequenceNode):
-        return tuple(plain_value(item, as_written=as_written) for item in node.value)
-    value = scalar_value(node)
-    return node.value if as_written and value is not None else value
+        return tuple(to_plain_value(item, keeps_text=keeps_text) for item in node.value)
+    value = parse_scalar(node)
+    return node.value if keeps_text and value is not None else value
 
 
-def shown(text: str) -> str:
+def format_safe_excerpt(text: str) -> str:
     """Return text for one line of a message: without evident secrets, with unprintable characters escaped, and cut.
 
-    Errors of a configuration go on to the launcher's log, the API and alerts.
+    Errors of a configuration also reach the launcher's log, the API and alerts.
     """
-    line = one_line(_WEBHOOK_PATH.sub(rf"\g<server>{MASK}", masked(text[:_READ])))
-    return line if len(line) <= _SHOWN else line[: _SHOWN - 3] + "..."
+    line = escape_unprintable(_WEBHOOK_PATH.sub(rf"\g<server>{MASK}", mask_secrets(text[:_SECRET_SEARCH_LENGTH])))
+    return line if len(line) <= _MAX_EXCERPT_LENGTH else line[: _MAX_EXCERPT_LENGTH - 3] + "..."
 
 
-def described(node: yaml.Node) -> str:
+def describe_node(node: yaml.Node) -> str:
     """Return the description of a value in a message, e.g. `text 'abc'` or `the number 5`."""
     if isinstance(node, yaml.MappingNode):
         return "a mapping"
     if isinstance(node, yaml.SequenceNode):
         return "a list"
-    match scalar_value(node):
+    match parse_scalar(node):
         case None:
             return "nothing"
         case bool():
             return f"the boolean {node.value}"
         case int() | float():
-            return f"the number {shown(node.value)}"
+            return f"the number {format_safe_excerpt(node.value)}"
         case str() as text:
-            return f"text '{shown(text)}'"
+            return f"text '{format_safe_excerpt(text)}'"

@@ -1,6 +1,6 @@
 """The rights of the HTTP API's clients.
 
-A client shows a token. The file of tokens has a line for each of them: a name for people, `read` or `operate`, the
+A client sends a token. The file of tokens has a line for each of them: a name for people, `read` or `operate`, the
 token, and the agents to which it is limited, if it is. A comment may follow.
 """
 
@@ -16,17 +16,17 @@ from enum import StrEnum
 from hashlib import sha256
 from itertools import takewhile
 
-from quaestor_actors.core.hosts.near_names import nearest
-from quaestor_actors.core.hosts.selector import ALL_HOSTS, EVERY, on_host, split
+from quaestor_actors.core.hosts.near_names import find_nearest_name
+from quaestor_actors.core.hosts.selector import ALL_HOSTS, ALL_SELECTORS, qualify_with_host, split_selector
 
-LEAST_LENGTH = 20
-"""Of a token, in characters. A shorter one can be guessed."""
+MIN_TOKEN_LENGTH = 20
+"""The minimum length of a token, in characters. A shorter one can be guessed."""
 
-FORM = "NAME read|operate TOKEN [AGENT...]"
-"""Of a line in the file, for people."""
+TOKEN_LINE_FORMAT = "NAME read|operate TOKEN [AGENT...]"  # noqa: S105 - no secret
+"""The format of a line in the file of tokens, for messages."""
 
-_AGENT = re.compile(r"(?!(?:not?|never|except|but|without)$)\w[^/#*,;!()\"']{0,59}", re.IGNORECASE)
-"""A word after the token. Others are an attempt at a comment, a pattern or an exception, which would grant too much."""
+_AGENT_NAME_PATTERN = re.compile(r"(?!(?:not?|never|except|but|without)$)\w[^/#*,;!()\"']{0,59}", re.IGNORECASE)
+"""Matches an agent's name. Other words are meant as a comment, pattern or exception, and would grant too much."""
 
 
 class Permission(StrEnum):
@@ -34,32 +34,32 @@ class Permission(StrEnum):
 
     READ = "read"
     OPERATE = "operate"
-    """Also change the cluster."""
+    """The client may also change the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiToken:
-    """A token that clients may show. Only its digest is kept."""
+    """A token that clients may send. Only its digest is kept."""
 
     name: str
-    """Events and the history name it."""
+    """The name of the token, which appears in events and in the history."""
     digest: bytes
     permission: Permission
     agents: tuple[str, ...] = ()
-    """Those that the client may see and command; none: the whole cluster."""
+    """The agents that the client may see and command; empty: the whole cluster."""
 
 
-def own_token(cookie: bytes) -> str:
+def derive_cookie_token(cookie: bytes) -> str:
     """Return the token that users with access to the cluster's cookie have without any file: it may do everything."""
     return hmac.new(cookie, b"quaestor api", sha256).hexdigest()
 
 
-def token_of(name: str, text: str, permission: Permission, agents: Iterable[str] = ()) -> ApiToken:
+def build_api_token(name: str, text: str, permission: Permission, agents: Iterable[str] = ()) -> ApiToken:
     """Return the record of a token."""
     return ApiToken(name=name, digest=sha256(text.encode()).digest(), permission=permission, agents=tuple(agents))
 
 
-def tokens_in(content: bytes) -> tuple[ApiToken, ...]:
+def parse_tokens(content: bytes) -> tuple[ApiToken, ...]:
     """Return the tokens of a file.
 
     Raises:
@@ -68,31 +68,32 @@ def tokens_in(content: bytes) -> tuple[ApiToken, ...]:
     return tuple(_parse_lines(content).values())
 
 
-def find_unknown_agents(content: bytes, configured: Sequence[str]) -> list[str]:
+def find_unknown_agents(content: bytes, configured_agents: Sequence[str]) -> list[str]:
     """Return a message for each agent of a token that is not configured. Such a word grants nothing until it is.
 
     Raises:
-        ValueError: as for `tokens_in`.
+        ValueError: as for `parse_tokens`.
     """
-    known = {each.lower() for each in configured}
+    known = {each.lower() for each in configured_agents}
     return [
-        f"line {number}: {_quote(word)} is no agent of this cluster; {_suggest(word, configured)}"
+        f"line {number}: {_quote_unless_token(word)} is no agent of this cluster; "
+        f"{_suggest_correction(word, configured_agents)}"
         for number, token in _parse_lines(content).items()
         for word in token.agents
         if word.lower() not in known
     ]
 
 
-def _suggest(word: str, configured: Sequence[str]) -> str:
-    if word.lower() in EVERY:
+def _suggest_correction(word: str, configured_agents: Sequence[str]) -> str:
+    if word.lower() in ALL_SELECTORS:
         return "for the whole cluster, name no agent"
-    near = nearest(word, configured)
+    near = find_nearest_name(word, configured_agents)
     return "remove the word, or begin a comment with #" if near is None else f"did you mean {near}?"
 
 
-def _quote(word: str) -> str:
+def _quote_unless_token(word: str) -> str:
     """Return a word for a message, unless it may be a token."""
-    return repr(word) if len(word) < LEAST_LENGTH else f"a word of {len(word)} characters"
+    return repr(word) if len(word) < MIN_TOKEN_LENGTH else f"a word of {len(word)} characters"
 
 
 def _parse_lines(content: bytes) -> dict[int, ApiToken]:
@@ -108,34 +109,35 @@ def _parse_lines(content: bytes) -> dict[int, ApiToken]:
         fields = line.split()
         if not fields or fields[0].startswith("#"):
             continue
-        token = found[number] = _token_in(fields, number)
+        token = found[number] = _parse_token_line(fields, number)
         if (first := first_lines.setdefault(token.name, number)) != number:
             raise ValueError(f"line {number}: a second token with the name of line {first}; give each its own name")
     return found
 
 
-def _token_in(fields: Sequence[str], number: int) -> ApiToken:
+def _parse_token_line(fields: Sequence[str], number: int) -> ApiToken:
     match fields:
         case [name, permission, text, *rest] if permission.lower() in {*Permission}:
-            if len(text) < LEAST_LENGTH:
+            if len(text) < MIN_TOKEN_LENGTH:
                 raise ValueError(
-                    f"line {number}: the token is shorter than {LEAST_LENGTH} characters; make one with: "
+                    f"line {number}: the token is shorter than {MIN_TOKEN_LENGTH} characters; make one with: "
                     "openssl rand -hex 32"
                 )
             agents = list(takewhile(lambda word: not word.startswith("#"), rest))
-            if wrong := [word for word in agents if not (word.isprintable() and _AGENT.fullmatch(word))]:
+            if wrong := [word for word in agents if not (word.isprintable() and _AGENT_NAME_PATTERN.fullmatch(word))]:
                 raise ValueError(
-                    f"line {number}: expected an agent's name, found {_quote(wrong[0])}; list only the agents that "
+                    f"line {number}: expected an agent's name, found {_quote_unless_token(wrong[0])}; "
+                    "list only the agents that "
                     "the token is for, with spaces between them, and begin a comment with a space and #"
                 )
-            return token_of(name, text, Permission(permission.lower()), agents)
+            return build_api_token(name, text, Permission(permission.lower()), agents)
         case _:
-            raise ValueError(f"line {number}: expected {FORM}")
+            raise ValueError(f"line {number}: expected {TOKEN_LINE_FORMAT}")
 
 
-def holder_of(tokens: Iterable[ApiToken], shown: str) -> ApiToken | None:
-    """Return the token that a client shows; None: it is not valid. Each one takes the same time."""
-    digest = sha256(shown.encode(errors="surrogateescape")).digest()
+def find_matching_token(tokens: Iterable[ApiToken], supplied_token: str) -> ApiToken | None:
+    """Return the record of the token that a client sent; None: it is not valid. Each check takes the same time."""
+    digest = sha256(supplied_token.encode(errors="surrogateescape")).digest()
     found = None
     for token in tokens:
         if hmac.compare_digest(token.digest, digest):
@@ -152,15 +154,15 @@ def may_select(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_a
         hosts: the names of the cluster's hosts; one empty name on one machine.
         may_be_all: whether `all` is allowed, which means all of the token's agents.
     """
-    name = split(selector, hosts)[0].lower()
-    if name in EVERY:
+    name = split_selector(selector, hosts)[0].lower()
+    if name in ALL_SELECTORS:
         return may_be_all
     agent, slash, number = name.partition("/")
     return agent in map(str.lower, token.agents) and (not slash or number == "*" or number.isdecimal())
 
 
 def narrow_selectors(
-    token: ApiToken, selectors: Sequence[str], hosts: Sequence[str], agents_on: Callable[[str | None], Iterable[str]]
+    token: ApiToken, selectors: Sequence[str], hosts: Sequence[str], list_agents: Callable[[str | None], Iterable[str]]
 ) -> tuple[str, ...]:
     """Return selectors with a token's agents in place of `all`, or of none. For an unlimited token they stay.
 
@@ -168,19 +170,19 @@ def narrow_selectors(
         token: the client's.
         selectors: as for commands.
         hosts: the names of the cluster's hosts; one empty name on one machine.
-        agents_on: returns the agents to choose from, on one host or with None on all.
+        list_agents: returns the agents to choose from, on one host or with None on all.
     """
     if not token.agents:
         return tuple(selectors)
     own = {each.lower() for each in token.agents}
     found: list[str] = []
     for selector in selectors or ("all",):
-        name, host = split(selector, hosts)
-        if name.lower() not in EVERY:
+        name, host = split_selector(selector, hosts)
+        if name.lower() not in ALL_SELECTORS:
             found.append(selector)
             continue
         # An agent may have the name `all`, or an `@` in its name. It must not be read as a selector of others.
         where = host or (ALL_HOSTS if any(hosts) else "")
-        agents = (each for each in agents_on(host) if each.lower() in own)
-        found += [on_host(f"{each}/*" if each.lower() in EVERY else each, where) for each in agents]
+        agents = (each for each in list_agents(host) if each.lower() in own)
+        found += [qualify_with_host(f"{each}/*" if each.lower() in ALL_SELECTORS else each, where) for each in agents]
     return tuple(dict.fromkeys(found))

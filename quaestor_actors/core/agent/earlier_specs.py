@@ -9,23 +9,25 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.member.state import Member, own_name
+from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.spec import AgentSpec
 
 EarlierSpecs = Mapping[str, tuple[int, AgentSpec]]
-"""By member: an incarnation, and the last specification with the same `LaunchSpec` as that process."""
+"""The incarnation of each member's process, and the last specification with that process's `LaunchSpec`."""
 
 
-def remembered(earlier: EarlierSpecs, members: Mapping[str, Member], before: AgentSpec) -> EarlierSpecs:
-    """Return the specifications of all live members, before the agent takes on a new specification.
+def remember_live_specs(
+    earlier: EarlierSpecs, members: Mapping[str, SupervisedMember], before: AgentSpec
+) -> EarlierSpecs:
+    """Return the specifications of all live members, before the agent switches to a new specification.
 
     Args:
         earlier: the result of the last call.
         members: the agent's members.
         before: the specification until now.
     """
-    current = fingerprints(before)
+    current = compute_fingerprints(before)
     found = {}
     for name, member in members.items():
         if member.process is None:
@@ -37,17 +39,19 @@ def remembered(earlier: EarlierSpecs, members: Mapping[str, Member], before: Age
     return found
 
 
-def spec_to_reach(member: Member, spec: AgentSpec, configured: Mapping[str, str], earlier: EarlierSpecs) -> AgentSpec:
+def select_probe_spec(
+    member: SupervisedMember, spec: AgentSpec, configured_members: Mapping[str, str], earlier: EarlierSpecs
+) -> AgentSpec:
     """Return the specification by which a member is checked and registered.
 
     Args:
         member: the member.
         spec: the agent's current specification.
-        configured: the fingerprints of the configured members.
-        earlier: see `remembered`.
+        configured_members: the fingerprints of the configured members.
+        earlier: see `remember_live_specs`.
     """
-    name = own_name(member.member_id)
+    name = strip_successor_suffix(member.member_id)
     incarnation, started = earlier.get(name, (0, spec))
-    if member.fingerprint == configured.get(name) or incarnation != member.incarnation:
+    if member.fingerprint == configured_members.get(name) or incarnation != member.incarnation:
         return spec
     return replace(started, exclude_from_registry=spec.exclude_from_registry)

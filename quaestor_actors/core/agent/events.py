@@ -5,34 +5,34 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import Group, Phase
+from quaestor_actors.core.agent.state import AgentPhase, AgentState
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.member.state import Member, MemberState
+from quaestor_actors.core.member.state import MemberState, SupervisedMember
 
 
-def events_between(before: Group, after: Group, *, agent: str, at: float) -> list[Event]:
+def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
     """Return an event for each change: of the members in their order, then of the agent itself."""
     events = [
-        _of_member(before.members.get(name), member, at)
+        _build_member_event(before.members.get(name), member, at)
         for name, member in after.members.items()
         if _has_changed(before.members.get(name), member)
     ]
     events += [
-        _of_second(before.beside.get(name), other, after.members[name], at)
-        for name, other in after.beside.items()
-        if name in after.members and _has_changed(before.beside.get(name), other)
+        _build_second_process_event(before.successors.get(name), other, after.members[name], at)
+        for name, other in after.successors.items()
+        if name in after.members and _has_changed(before.successors.get(name), other)
     ]
     events += [
         Event(at=at, kind=EventKind.MEMBER, subject=name, before=member.state.value, after="gone", reason=member.reason)
         for name, member in before.members.items()
         if name not in after.members
     ]
-    if before.rollout != after.rollout and (reason := _of_rollout(before.rollout, after.rollout)):
+    if before.rollout != after.rollout and (reason := _describe_rollout_change(before.rollout, after.rollout)):
         events.append(
             Event(at=at, kind=EventKind.AGENT, subject=agent, before=None, after="rolling restart", reason=reason)
         )
     if before.phase is not after.phase:
-        reason = after.reason or ("every condition is met" if after.phase is Phase.RUNNING else "as commanded")
+        reason = after.reason or ("every condition is met" if after.phase is AgentPhase.RUNNING else "as commanded")
         events.append(
             Event(
                 at=at,
@@ -46,41 +46,45 @@ def events_between(before: Group, after: Group, *, agent: str, at: float) -> lis
     return events
 
 
-def _of_rollout(before: Rollout, after: Rollout) -> str:
-    if after.aborted:
-        return f"aborted: {after.aborted}"
+def _describe_rollout_change(before: Rollout, after: Rollout) -> str:
+    if after.abort_reason:
+        return f"aborted: {after.abort_reason}"
     if before.is_active and not after.is_active:
         return "every member serves again"
     if after.is_active and not before.is_active:
-        return f"of {', '.join((*after.under_way, *after.left))}"
+        return f"of {', '.join((*after.restarting_members, *after.remaining_members))}"
     return ""
 
 
-def _has_changed(before: Member | None, after: Member) -> bool:
+def _has_changed(before: SupervisedMember | None, after: SupervisedMember) -> bool:
     if before is after:
         return False
-    return before is None or _comparable(before) != _comparable(after)
+    return before is None or _build_comparison_key(before) != _build_comparison_key(after)
 
 
-def _comparable(member: Member) -> tuple[MemberState, int, bool]:
-    # A busy member goes on serving. Its event tells when it became busy, and for how long it was.
+def _build_comparison_key(member: SupervisedMember) -> tuple[MemberState, int, bool]:
+    # A busy member keeps serving. Its event tells when it became busy, and for how long it was.
     is_busy = member.state is MemberState.SERVING and member.busy_since is not None
     return member.state, member.incarnation, is_busy
 
 
-def _of_second(before: Member | None, after: Member, member: Member, at: float) -> Event:
-    """Return the event of a process beside a member. Its states have other names than those of the member itself."""
+def _build_second_process_event(
+    before: SupervisedMember | None, after: SupervisedMember, member: SupervisedMember, at: float
+) -> Event:
+    """Return the event of a member's second process. Its states have other names than those of the member."""
     role = "successor" if after.incarnation >= member.incarnation else "former"
     if after.foreign or after.process == member.process:
         role = "new check"
-    event = _of_member(None if before is None or before.incarnation != after.incarnation else before, after, at)
+    event = _build_member_event(
+        None if before is None or before.incarnation != after.incarnation else before, after, at
+    )
     before_it = None if event.before is None else f"{role} {event.before}"
-    # The earlier failures of a former process have events of their own.
+    # The earlier failures of a previous process have events of their own.
     has_failed = event.failed if role == "successor" else None
     return replace(event, subject=member.member_id, before=before_it, after=f"{role} {event.after}", failed=has_failed)
 
 
-def _of_member(before: Member | None, after: Member, at: float) -> Event:
+def _build_member_event(before: SupervisedMember | None, after: SupervisedMember, at: float) -> Event:
     has_failed = after.failed_at is not None and (before is None or before.failed_at != after.failed_at)
     return Event(
         at=at,

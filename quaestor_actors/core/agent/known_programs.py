@@ -9,10 +9,10 @@ from itertools import groupby
 from pathlib import PurePath
 from typing import Final
 
-from quaestor_actors.core.agent.rules import max_surge_of
+from quaestor_actors.core.agent.rules import compute_max_surge
 from quaestor_actors.core.spec import AgentSpec
 
-_KNOWN: Final = {
+_SINGLE_INSTANCE_PROGRAMS: Final = {
     "Redis": ("redis-server redis-stack-server redis-sentinel", "redis redis-stack redis-stack-server"),
     "Valkey": ("valkey-server valkey-sentinel", "valkey"),
     "KeyDB": ("keydb-server", "keydb"),
@@ -42,21 +42,28 @@ _KNOWN: Final = {
     "Mosquitto": ("mosquitto", "eclipse-mosquitto"),
     "beanstalkd": ("beanstalkd", "beanstalkd"),
 }
-"""The names of each one's programs, in small letters and without `.sh`; and the last part of its images' names."""
+"""For each product: its program names, in lower case and without `.sh`, and the last part of its image names."""
 
-_BY_PROGRAM: Final = {each: name for name, (programs, _) in _KNOWN.items() for each in programs.split()}
-_BY_IMAGE: Final = {each: name for name, (_, images) in _KNOWN.items() for each in images.split()}
-_BY_JAVA_CLASS: Final = {"kafka.Kafka": "Kafka", "org.apache.zookeeper.server.quorum.QuorumPeerMain": "ZooKeeper"}
+_PRODUCT_BY_PROGRAM: Final = {
+    each: name for name, (programs, _) in _SINGLE_INSTANCE_PROGRAMS.items() for each in programs.split()
+}
+_PRODUCT_BY_IMAGE: Final = {
+    each: name for name, (_, images) in _SINGLE_INSTANCE_PROGRAMS.items() for each in images.split()
+}
+_PRODUCT_BY_JAVA_CLASS: Final = {
+    "kafka.Kafka": "Kafka",
+    "org.apache.zookeeper.server.quorum.QuorumPeerMain": "ZooKeeper",
+}
 
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "zsh"})
-_WRAPPERS: Final = re.compile(
+_WRAPPER_PATTERN: Final = re.compile(
     r"exec|env|nice|ionice|nohup|setsid|stdbuf|taskset|numactl|sudo|runuser|setpriv|chpst|tini|dumb-init|"
     r"docker-entrypoint|python[\d.]*|uvx?|poetry|pipenv|pdm|run"
 )
 """Programs that run the command in their further arguments."""
 _WRAPPERS_WITH_USER: Final = frozenset({"gosu", "su-exec", "setuidgid", "s6-setuidgid"})
 _USER_OPTIONS: Final = frozenset({"-u", "--user", "-g", "--group"})
-_NO_PROGRAM: Final = re.compile(r"-.*|\w+=.*|[\d,-]+", re.DOTALL)
+_NON_PROGRAM_WORD_PATTERN: Final = re.compile(r"-.*|\w+=.*|[\d,-]+", re.DOTALL)
 _CONTAINER_FLAGS: Final = re.compile(
     r"-[ditP]+|--(?:rm|init|detach|interactive|tty|privileged|read-only|replace)|.*=.*"
 )
@@ -70,21 +77,21 @@ def recognise_command(words: Sequence[str]) -> str | None:
         program = PurePath(word).name.lower().removesuffix(".sh")
         if program in _WRAPPERS_WITH_USER or (word in _USER_OPTIONS and not wrapper.startswith("python")):
             next(rest, None)
-        elif _WRAPPERS.fullmatch(program):
+        elif _WRAPPER_PATTERN.fullmatch(program):
             wrapper = program
-        elif not _NO_PROGRAM.fullmatch(word):
+        elif not _NON_PROGRAM_WORD_PATTERN.fullmatch(word):
             return _recognise_program(program, list(rest))
     return None
 
 
 def recognise_image(image: str) -> str | None:
     """Return the name of the well-known program in an image such as `docker.io/bitnami/redis:7`; else None."""
-    return _BY_IMAGE.get(image.partition("@")[0].rpartition("/")[2].partition(":")[0].lower())
+    return _PRODUCT_BY_IMAGE.get(image.partition("@")[0].rpartition("/")[2].partition(":")[0].lower())
 
 
-def describe_risk(agent: AgentSpec) -> tuple[str, str] | None:
+def describe_successor_risk(agent: AgentSpec) -> tuple[str, str] | None:
     """Return the risk and the remedy if a well-known program may get a successor that nobody has asked for."""
-    if agent.executable is None or agent.recycling.max_surge is not None or not max_surge_of(agent):
+    if agent.executable is None or agent.recycling.max_surge is not None or not compute_max_surge(agent):
         return None
     if (known := recognise_command([agent.executable, *shlex.split(agent.arguments)])) is None:
         return None
@@ -100,13 +107,13 @@ def _recognise_program(program: str, arguments: list[str]) -> str | None:
     if program in {"docker", "podman"} and "run" in arguments:
         return recognise_image(_find_image(arguments[arguments.index("run") + 1 :]))
     if program == "java":
-        return next(filter(None, map(_BY_JAVA_CLASS.get, arguments)), None)
+        return next(filter(None, map(_PRODUCT_BY_JAVA_CLASS.get, arguments)), None)
     if program == "celery":
         # Each copy would send every periodic task.
         return "Celery beat" if {"beat", "--beat", "-B"} & set(arguments) else None
     if program == "clickhouse" and arguments[:1] == ["server"]:
         return "ClickHouse"
-    return _BY_PROGRAM.get(program)
+    return _PRODUCT_BY_PROGRAM.get(program)
 
 
 def _split_script(script: str) -> Iterator[list[str]]:

@@ -15,14 +15,14 @@ from quaestor_actors.core.spec import AgentSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaunchSpec:
-    """What one member's process is started with: it takes on another value only by a restart.
+    """The values that one member's process is started with. Only a restart changes them.
 
     Fields without a default are part of every fingerprint. A field with a default is part of it only where it is set,
     so a new version of this project restarts no member because of a field that it adds.
     """
 
     agent_type: str = field(compare=False)
-    """For messages."""
+    """The type of the agent, used in messages."""
     executable: str | None
     arguments: str
     environment: tuple[tuple[str, str], ...] = field(repr=False)
@@ -32,17 +32,17 @@ class LaunchSpec:
     rlimits: tuple[tuple[str, int], ...]
     host_name: str
     port: int | None
-    """None: every start takes a free one."""
+    """The member's fixed port; None: every start takes a free one."""
     release: str | None = None
     token: int | None = None
     """The fencing token of a floating agent's member."""
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """Lead to the release, even if they lead to another one at the start."""
+    """The symbolic links with the targets that lead to this release, even if they point elsewhere at the start."""
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     memory_limit_bytes: int | None = None
     cpu_limit: float | None = None
     control_group: str | None = field(default=None, compare=False)
-    """The folder of the group that enforces these two limits; each start makes another one. None: there is none."""
+    """The directory of the control group for the memory and CPU limits, new at each start; None: there is none."""
     is_program_found: bool = field(default=False, compare=False)
     # New fields come last, and have a default.
 
@@ -63,35 +63,35 @@ class LaunchSpec:
 
 
 _DIGESTED_WITHOUT_NAME: Final = frozenset({"release", "token"})
-_OF_EACH_MEMBER: Final = frozenset({"port", "token", "control_group"})
-_OF_THE_AGENT: Final = frozenset(each.name for each in fields(LaunchSpec)) - _OF_EACH_MEMBER
+_PER_MEMBER_FIELDS: Final = frozenset({"port", "token", "control_group"})
+_PER_AGENT_FIELDS: Final = frozenset(each.name for each in fields(LaunchSpec)) - _PER_MEMBER_FIELDS
 
-OF_JOB: Final = "job "
+JOB_FINGERPRINT_PREFIX: Final = "job "
 """The beginning of a job's fingerprint."""
 
-STARTED_WITH: Final = _OF_THE_AGENT | {"ports"}
+LAUNCH_FIELDS: Final = _PER_AGENT_FIELDS | {"ports"}
 """The fields of `AgentSpec` whose change replaces members."""
 
 
-def launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
+def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
     """Return what an agent's member of this number is started with."""
     return LaunchSpec(
         port=agent.ports[number - 1] if agent.ports else None,
         token=agent.token(number),
-        **{name: getattr(agent, name) for name in _OF_THE_AGENT},
+        **{name: getattr(agent, name) for name in _PER_AGENT_FIELDS},
     )
 
 
-def are_started_alike(agent: AgentSpec) -> bool:
+def has_uniform_launch_spec(agent: AgentSpec) -> bool:
     """Return whether the members of an agent share one `LaunchSpec`: there may be a thousand of them."""
     return not agent.ports and not agent.tokens
 
 
-def fingerprints(agent: AgentSpec) -> dict[str, str]:
+def compute_fingerprints(agent: AgentSpec) -> dict[str, str]:
     """Return the fingerprint of each member that an agent has on this host."""
     if agent.job is not None:
-        # A run goes on as it has begun, and the next one has the changes. Only another fencing token ends it.
-        return {name: f"{OF_JOB}{agent.token(number)}" for name, number in agent.members.items()}
-    if are_started_alike(agent):
-        return dict.fromkeys(agent.members, launch_spec(agent, 1).fingerprint)
-    return {name: launch_spec(agent, number).fingerprint for name, number in agent.members.items()}
+        # A run continues as it has begun, and the next one has the changes. Only another fencing token ends it.
+        return {name: f"{JOB_FINGERPRINT_PREFIX}{agent.token(number)}" for name, number in agent.members.items()}
+    if has_uniform_launch_spec(agent):
+        return dict.fromkeys(agent.members, build_launch_spec(agent, 1).fingerprint)
+    return {name: build_launch_spec(agent, number).fingerprint for name, number in agent.members.items()}

@@ -1,4 +1,4 @@
-"""Tells which processes follow the ends of others, in the usual case: members that served start again at once.
+"""Predicts which processes replace those that ended, in the usual case: members that served restart at once.
 
 Clients wait meanwhile, and `core.agent.group` takes ten times as long to decide on everything else, too. It decides
 afterwards, and always asks for these starts.
@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quaestor_actors.core.agent.state import Group, Phase
-from quaestor_actors.core.member.state import Member, MemberRules, MemberState, ProcessExited, Spawn
+from quaestor_actors.core.agent.state import AgentPhase, AgentState
+from quaestor_actors.core.member.state import MemberRules, MemberState, ProcessExited, SpawnProcess, SupervisedMember
 from quaestor_actors.core.restart import RestartType, Strategy
 
-_TAKES_TURN = frozenset({MemberState.PENDING, MemberState.STARTING})
+_STATES_USING_START_SLOT = frozenset({MemberState.PENDING, MemberState.STARTING})
 
 
-def starts_after(group: Group, exits: Mapping[str, ProcessExited], now: float, rules: MemberRules) -> tuple[Spawn, ...]:
+def predict_immediate_starts(
+    group: AgentState, exits: Mapping[str, ProcessExited], now: float, rules: MemberRules
+) -> tuple[SpawnProcess, ...]:
     """Return the starts that follow these ends for certain; none if any of the ends may lead to something else.
 
     Args:
@@ -25,43 +27,58 @@ def starts_after(group: Group, exits: Mapping[str, ProcessExited], now: float, r
         rules: the rules of the agent.
     """
     is_usual = (
-        group.phase is Phase.RUNNING
+        group.phase is AgentPhase.RUNNING
         and rules.strategy is Strategy.ONE_FOR_ONE
-        and not group.held
+        and not group.held_members
         and not group.rollout.is_active
-        and not group.beside
-        and group.trial.former is None
+        and not group.successors
+        and group.trial.previous_fingerprints is None
         and not rules.is_one_off
-        and _are_few(group, len(exits), now, rules)
-        and all(_restarts(group, group.members.get(name), exit_, now, rules) for name, exit_ in exits.items())
+        and _are_within_restart_limits(group, len(exits), now, rules)
+        and all(
+            _will_restart_immediately(group, group.members.get(name), exit_, now, rules)
+            for name, exit_ in exits.items()
+        )
     )
     if not is_usual:
         return ()
-    return tuple(Spawn(member_id=name, incarnation=exit_.incarnation + 1) for name, exit_ in exits.items())
+    return tuple(SpawnProcess(member_id=name, incarnation=exit_.incarnation + 1) for name, exit_ in exits.items())
 
 
-def _are_few(group: Group, count: int, now: float, rules: MemberRules) -> bool:
-    """Return whether so many more members may restart, and start, at this moment."""
-    if rules.intensity is not None and len(rules.intensity.recent(group.restarts, now)) + count > rules.intensity.limit:
+def _are_within_restart_limits(group: AgentState, count: int, now: float, rules: MemberRules) -> bool:
+    """Return whether `count` more members may restart, and start, at this moment."""
+    if (
+        rules.intensity is not None
+        and len(rules.intensity.filter_recent(group.restart_times, now)) + count > rules.intensity.limit
+    ):
         return False
-    if not rules.probed or rules.start_concurrency is None:
+    if not rules.has_health_check or rules.start_concurrency is None:
         return True
-    return sum(member.state in _TAKES_TURN for member in group.members.values()) + count <= rules.start_concurrency
+    return (
+        sum(member.state in _STATES_USING_START_SLOT for member in group.members.values()) + count
+        <= rules.start_concurrency
+    )
 
 
-def _restarts(group: Group, member: Member | None, exit_: ProcessExited, now: float, rules: MemberRules) -> bool:
+def _will_restart_immediately(
+    group: AgentState, member: SupervisedMember | None, exit_: ProcessExited, now: float, rules: MemberRules
+) -> bool:
     """Return whether a member starts again at once after its end."""
-    if member is None or member.member_id not in group.configured or member.state is not MemberState.SERVING:
+    if (
+        member is None
+        or member.member_id not in group.configured_fingerprints
+        or member.state is not MemberState.SERVING
+    ):
         return False
     if not member.wanted or member.planned or member.foreign or member.process is None:
         return False
     if (
         exit_.incarnation != member.incarnation
-        or exit_.left
-        or group.retired.get(member.member_id, 0) > exit_.incarnation
+        or exit_.leftover_process
+        or group.retired_incarnations.get(member.member_id, 0) > exit_.incarnation
     ):
         return False
-    if rules.restart is not RestartType.PERMANENT and (rules.restart is RestartType.TEMPORARY or exit_.normal):
+    if rules.restart is not RestartType.PERMANENT and (rules.restart is RestartType.TEMPORARY or exit_.is_normal):
         return False
     is_stable = now >= member.since + rules.backoff.stable_s
-    return rules.backoff.delay_s(1 if is_stable else member.failures + 1) == 0.0
+    return rules.backoff.compute_delay_s(1 if is_stable else member.failures + 1) == 0.0

@@ -4,43 +4,44 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from quaestor_actors.core.agent.state import Group
-from quaestor_actors.core.member.state import LIVE, UP, Member, MemberState
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, MemberState, SupervisedMember
 
 
 class RestartKind(StrEnum):
-    """Why the process before ended. Tallies are kept in this order, so new kinds come last."""
+    """The reason why the previous process ended. Counters are kept in this order, so new kinds come last."""
 
     EXITED = "exited"
-    """It ended by itself after it had served."""
+    """The process ended by itself after it had served."""
     START_FAILED = "start_failed"
-    """It never served: it did not start, ended early, or was too slow."""
+    """The process never served: it did not start, ended early, or was too slow."""
     UNHEALTHY = "unhealthy"
-    """The agent stopped it because of its health checks."""
+    """The agent stopped the process because of its health checks."""
     REPLACED = "replaced"
-    """It was replaced on purpose: by hand, for its age or size, with others, for a changed configuration."""
+    """The process was replaced on purpose: by hand, for its age or size, with others, or for a change."""
 
 
-KINDS = tuple(RestartKind)
+RESTART_KINDS = tuple(RestartKind)
 
 
-def restarts_between(before: Group, after: Group) -> list[tuple[str, RestartKind]]:
+def list_restarts(before: AgentState, after: AgentState) -> list[tuple[str, RestartKind]]:
     """Return the members that one decision restarts, with the kind of each restart."""
     return [
         (name, kind)
         for name, member in after.members.items()
-        if (former := before.members.get(name)) is not None and (kind := kind_of(former, member)) is not None
+        if (previous := before.members.get(name)) is not None
+        and (kind := classify_restart(previous, member)) is not None
     ]
 
 
-def kind_of(before: Member, after: Member) -> RestartKind | None:
+def classify_restart(before: SupervisedMember, after: SupervisedMember) -> RestartKind | None:
     """Return the kind of a member's restart; None if the member does not restart."""
-    is_followed = after.state in {MemberState.PENDING, MemberState.BACKING_OFF}
-    has_new_one = after.state in LIVE and after.incarnation > before.incarnation
-    if before.state not in LIVE or not (is_followed or has_new_one):
+    will_restart = after.state in {MemberState.PENDING, MemberState.BACKING_OFF}
+    has_new_one = after.state in LIVE_STATES and after.incarnation > before.incarnation
+    if before.state not in LIVE_STATES or not (will_restart or has_new_one):
         return None
     # Only a successor that takes over serves already.
-    is_successor = has_new_one and after.state in UP
+    is_successor = has_new_one and after.state in HEALTHY_STATES
     match before.state:
         case _ if before.planned or is_successor:
             return RestartKind.REPLACED

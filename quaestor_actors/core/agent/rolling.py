@@ -1,4 +1,4 @@
-"""Replaces members while the agent goes on serving: which members now, and how far a rolling restart has come.
+"""Replaces members while the agent keeps serving: chooses the next ones, and tracks a rolling restart.
 
 With `max_surge` a member gets a successor beside it, and ends when that serves. Without, it ends first, and an agent
 never has more than `max_unavailable` members away at once. Both hold for a rolling restart and a changed configuration
@@ -13,40 +13,40 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
-from quaestor_actors.core.member.state import LIVE, UP, Member, MemberState
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, MemberState, SupervisedMember
 
-CHANGED = "its configuration changed"
-BY_HAND = "restarted by hand, one after the other"
-AWAY = frozenset(MemberState) - UP - {MemberState.STOPPED}
-"""States in which a member is missed; a member that an operator stopped or drained is not missed."""
-FREE = frozenset({MemberState.STARTING, MemberState.DRAINED, MemberState.DEGRADED})
+CHANGED_REASON = "its configuration changed"
+MANUAL_RESTART_REASON = "restarted by hand, one after the other"
+UNAVAILABLE_STATES = frozenset(MemberState) - HEALTHY_STATES - {MemberState.STOPPED}
+"""The states in which a member counts as unavailable; one that an operator stopped or drained does not."""
+NO_TRAFFIC_STATES = frozenset({MemberState.STARTING, MemberState.DRAINED, MemberState.DEGRADED})
 """States of a member that gets no requests, so that its end takes nothing away from clients."""
-HAS_SERVED = UP | {MemberState.DEGRADED, MemberState.DRAINING}
+SERVED_STATES = HEALTHY_STATES | {MemberState.DEGRADED, MemberState.DRAINING}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Choice:
+class ReplacementChoice:
     """The members that are replaced now, each with the reason."""
 
-    replaced: Mapping[str, str]
-    """Their processes end first."""
-    followed: Mapping[str, str]
-    """Each gets a successor beside it, and ends when that serves."""
-    watched: Sequence[str]
+    stop_first_members: Mapping[str, str]
+    """The members whose processes end before their next ones start, each with the reason."""
+    successor_first_members: Mapping[str, str]
+    """The members that get a successor, and end when it serves, each with the reason."""
+    idle_watch_members: Sequence[str]
     """Members whose idleness must be watched."""
 
 
-def choose(
-    members: Mapping[str, Member],
-    configured: Mapping[str, str],
+def choose_replacements(
+    members: Mapping[str, SupervisedMember],
+    configured_members: Mapping[str, str],
     max_unavailable: int,
     idle: AbstractSet[str],
     by_hand: Mapping[str, str],
     *,
     max_surge: int = 0,
-    beside: AbstractSet[str] = frozenset(),
-    unconfirmed: AbstractSet[str] = frozenset(),
-) -> Choice:
+    members_with_successor: AbstractSet[str] = frozenset(),
+    unconfirmed_members: AbstractSet[str] = frozenset(),
+) -> ReplacementChoice:
     """Return the members to replace now.
 
     A member that does not serve yet, or serves badly, is replaced at once if its specification has changed or an
@@ -54,58 +54,79 @@ def choose(
 
     Args:
         members: all members of an agent.
-        configured: the fingerprints of the configured members.
+        configured_members: the fingerprints of the configured members.
         max_unavailable: how many members may be away at once.
         idle: members that are idle at this moment.
-        by_hand: members of a rolling restart whose turn is still to come, each with the reason.
+        by_hand: members of a rolling restart that have yet to restart, each with the reason.
         max_surge: how many members may have a second process; 0: each process ends before the next one starts.
-        beside: members that have one.
-        unconfirmed: members that the balancers do not offer again yet.
+        members_with_successor: members that have a second process.
+        unconfirmed_members: members that the balancers do not offer again yet.
     """
-    replaced: dict[str, str] = {}
-    followed: dict[str, str] = {}
+    stop_first_members: dict[str, str] = {}
+    successor_first_members: dict[str, str] = {}
     for name, member in members.items():
-        reason = _reason_to_replace(member, configured, by_hand)
-        if member.state in FREE and name not in beside and reason is not None:
-            replaced[name] = reason
-    slots = max_unavailable - sum(member.state in AWAY for name, member in members.items() if name in configured)
-    unfinished = {name for name in unconfirmed if name in members and members[name].state in UP}
+        reason = _find_replacement_reason(member, configured_members, by_hand)
+        if member.state in NO_TRAFFIC_STATES and name not in members_with_successor and reason is not None:
+            stop_first_members[name] = reason
+    slots = max_unavailable - sum(
+        member.state in UNAVAILABLE_STATES for name, member in members.items() if name in configured_members
+    )
+    unfinished = {name for name in unconfirmed_members if name in members and members[name].state in HEALTHY_STATES}
     slots -= len(unfinished)
     for name, member in members.items():
-        if member.state not in UP or name in replaced or name in beside or name in unfinished:
+        if (
+            member.state not in HEALTHY_STATES
+            or name in stop_first_members
+            or name in members_with_successor
+            or name in unfinished
+        ):
             continue
-        reason = _reason_to_replace(member, configured, by_hand)
+        reason = _find_replacement_reason(member, configured_members, by_hand)
         if max_surge and reason is not None:
-            if len(unfinished.union(beside)) + len(followed) < max_surge:
-                followed[name] = reason
+            if len(unfinished.union(members_with_successor)) + len(successor_first_members) < max_surge:
+                successor_first_members[name] = reason
             continue
         if slots <= 0:
             continue
         if reason is None and member.due is not None and name in idle:
             reason = f"recycled: {member.due}"
         if reason is not None:
-            replaced[name] = reason
+            stop_first_members[name] = reason
             slots -= 1
-    due = [name for name, member in members.items() if member.state in UP and member.due and not member.idle_watched]
-    watched = [name for name in due if slots > 0 and name not in replaced]
-    return Choice(replaced=replaced, followed=followed, watched=watched)
+    due = [
+        name
+        for name, member in members.items()
+        if member.state in HEALTHY_STATES and member.due and not member.idle_watched
+    ]
+    idle_watch_members = [name for name in due if slots > 0 and name not in stop_first_members]
+    return ReplacementChoice(
+        stop_first_members=stop_first_members,
+        successor_first_members=successor_first_members,
+        idle_watch_members=idle_watch_members,
+    )
 
 
-def outdated(members: Mapping[str, Member], configured: Mapping[str, str]) -> list[str]:
+def list_outdated_members(members: Mapping[str, SupervisedMember], configured_members: Mapping[str, str]) -> list[str]:
     """Return the members whose process was started from another specification than the current one."""
-    return [name for name, member in members.items() if member.state in LIVE and _is_outdated(member, configured)]
+    return [
+        name
+        for name, member in members.items()
+        if member.state in LIVE_STATES and _is_outdated(member, configured_members)
+    ]
 
 
-def _reason_to_replace(member: Member, configured: Mapping[str, str], by_hand: Mapping[str, str]) -> str | None:
-    if member.member_id not in configured:
+def _find_replacement_reason(
+    member: SupervisedMember, configured_members: Mapping[str, str], by_hand: Mapping[str, str]
+) -> str | None:
+    if member.member_id not in configured_members:
         # It has to stop, which a new supervisor may not have begun yet.
         return None
-    return CHANGED if _is_outdated(member, configured) else by_hand.get(member.member_id)
+    return CHANGED_REASON if _is_outdated(member, configured_members) else by_hand.get(member.member_id)
 
 
-def _is_outdated(member: Member, configured: Mapping[str, str]) -> bool:
+def _is_outdated(member: SupervisedMember, configured_members: Mapping[str, str]) -> bool:
     has_own_process = member.process is not None and not member.foreign
-    return has_own_process and member.fingerprint != configured.get(member.member_id, "")
+    return has_own_process and member.fingerprint != configured_members.get(member.member_id, "")
 
 
 # The progress of a rolling restart
@@ -115,72 +136,89 @@ def _is_outdated(member: Member, configured: Mapping[str, str]) -> bool:
 class Rollout:
     """The last rolling restart of an agent."""
 
-    reason: str = BY_HAND
-    """Why its members restart, for people."""
-    left: tuple[str, ...] = ()
-    """Members whose turn is still to come."""
-    under_way: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    reason: str = MANUAL_RESTART_REASON
+    """The human-readable reason why the members restart."""
+    remaining_members: tuple[str, ...] = ()
+    """The members that have yet to restart."""
+    restarting_members: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """Members that are restarting, each with its incarnation before the restart."""
-    aborted: str = ""
-    """Why it was aborted; empty: it was not."""
+    abort_reason: str = ""
+    """The reason why the rolling restart was aborted; empty if it was not."""
     number: int = 0
-    """Counts the rolling restarts of the agent; 0: there was none."""
+    """The number of rolling restarts of the agent so far; 0: there was none."""
 
     @property
     def is_active(self) -> bool:
-        """Return whether any of its members has still to restart."""
-        return bool(self.left or self.under_way)
+        """Whether any member of the rollout has yet to finish its restart."""
+        return bool(self.remaining_members or self.restarting_members)
 
 
-def begun(rollout: Rollout, members: Mapping[str, Member], names: list[str]) -> Rollout:
+def begin_member_restarts(rollout: Rollout, members: Mapping[str, SupervisedMember], names: list[str]) -> Rollout:
     """Return the rollout after these members have begun to restart."""
     if not names:
         return rollout
-    under_way = {**rollout.under_way, **{name: members[name].incarnation for name in names}}
-    left = tuple(name for name in rollout.left if name not in names)
-    return replace(rollout, left=left, under_way=MappingProxyType(under_way))
+    restarting_members = {**rollout.restarting_members, **{name: members[name].incarnation for name in names}}
+    remaining_members = tuple(name for name in rollout.remaining_members if name not in names)
+    return replace(
+        rollout, remaining_members=remaining_members, restarting_members=MappingProxyType(restarting_members)
+    )
 
 
-def again(rollout: Rollout, name: str) -> Rollout:
-    """Return the rollout with a member whose turn comes once more."""
-    under_way = {other: before for other, before in rollout.under_way.items() if other != name}
-    return replace(rollout, left=(name, *rollout.left), under_way=MappingProxyType(under_way))
+def requeue_member(rollout: Rollout, name: str) -> Rollout:
+    """Return the rollout with a member put back at the front of the queue."""
+    restarting_members = {other: before for other, before in rollout.restarting_members.items() if other != name}
+    return replace(
+        rollout,
+        remaining_members=(name, *rollout.remaining_members),
+        restarting_members=MappingProxyType(restarting_members),
+    )
 
 
-def without(rollout: Rollout, name: str) -> Rollout:
+def remove_from_rollout(rollout: Rollout, name: str) -> Rollout:
     """Return the rollout without a member that an operator has stopped since."""
-    return replace(rollout, left=tuple(other for other in rollout.left if other != name))
+    return replace(rollout, remaining_members=tuple(other for other in rollout.remaining_members if other != name))
 
 
-def advanced(rollout: Rollout, members: Mapping[str, Member], unconfirmed: AbstractSet[str] = frozenset()) -> Rollout:
+def advance_rollout(
+    rollout: Rollout, members: Mapping[str, SupervisedMember], unconfirmed_members: AbstractSet[str] = frozenset()
+) -> Rollout:
     """Return the rollout without the members that are finished.
 
     A member is finished when it serves and is offered again, has done its work, was stopped, or left the configuration.
     """
     if not rollout.is_active:
         return rollout
-    left = tuple(name for name in rollout.left if name in members and members[name].configured)
-    under_way: dict[str, int] = {}
-    for name, before in rollout.under_way.items():
+    remaining_members = tuple(
+        name for name in rollout.remaining_members if name in members and members[name].configured
+    )
+    restarting_members: dict[str, int] = {}
+    for name, before in rollout.restarting_members.items():
         member = members.get(name)
         if member is None or (member.incarnation == before and not member.wanted):
             continue
-        awaits_offer = member.state in UP and name in unconfirmed
+        awaits_offer = member.state in HEALTHY_STATES and name in unconfirmed_members
         if member.incarnation == before or member.state is MemberState.STARTING or awaits_offer:
-            under_way[name] = before
-        elif member.state not in HAS_SERVED and not member.completed:
-            return aborted(replace(rollout, left=left), f"{name} did not serve after its restart: {member.reason}")
-    return replace(rollout, left=left, under_way=MappingProxyType(under_way))
+            restarting_members[name] = before
+        elif member.state not in SERVED_STATES and not member.completed:
+            return abort_rollout(
+                replace(rollout, remaining_members=remaining_members),
+                f"{name} did not serve after its restart: {member.reason}",
+            )
+    return replace(
+        rollout, remaining_members=remaining_members, restarting_members=MappingProxyType(restarting_members)
+    )
 
 
-def unless_stuck(rollout: Rollout, failed: Sequence[str], max_unavailable: int) -> Rollout:
-    """Return the rollout, aborted if so many members have failed that no other member may go away."""
-    if not rollout.left or rollout.under_way or len(failed) < max_unavailable:
+def abort_if_stuck(rollout: Rollout, failed_members: Sequence[str], max_unavailable: int) -> Rollout:
+    """Return the rollout, aborted if too many members have failed for another one to be taken down."""
+    if not rollout.remaining_members or rollout.restarting_members or len(failed_members) < max_unavailable:
         return rollout
-    return aborted(rollout, f"{', '.join(failed)} failed, and no more than {max_unavailable} may be away")
+    return abort_rollout(rollout, f"{', '.join(failed_members)} failed, and no more than {max_unavailable} may be away")
 
 
-def aborted(rollout: Rollout, reason: str) -> Rollout:
+def abort_rollout(rollout: Rollout, reason: str) -> Rollout:
     """Return the rollout as aborted."""
-    spared = f"{', '.join(rollout.left)} not restarted" if rollout.left else "it was the last one"
-    return Rollout(aborted=f"{reason}; {spared}", number=rollout.number)
+    spared = (
+        f"{', '.join(rollout.remaining_members)} not restarted" if rollout.remaining_members else "it was the last one"
+    )
+    return Rollout(abort_reason=f"{reason}; {spared}", number=rollout.number)

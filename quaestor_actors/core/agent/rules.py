@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
-from quaestor_actors.core.agent.one_off import DEFAULT_LIMIT_S
+from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
+from quaestor_actors.core.agent.one_off import DEFAULT_MAX_RUN_S
 from quaestor_actors.core.etcd.agent import has_other_members
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
@@ -11,11 +11,11 @@ from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
-STARTS_PER_PROCESSOR = 4
-"""Members that start at the same time share the processors. With more of them, all would miss their deadlines."""
+STARTS_PER_CPU = 4
+"""The members that may start at once per CPU. They share the CPUs, so with more all would miss their deadlines."""
 
 
-def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> MemberRules:
+def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int) -> MemberRules:
     """Return the rules for an agent's members; the cluster's values apply where the agent has none."""
     probe, stop, restart = agent.probe, agent.stop, agent.restart
     is_offered = agent.service_names and not agent.exclude_from_registry and (cluster.balancer or cluster.stores)
@@ -27,12 +27,12 @@ def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> Memb
         drain_s=stop.drain_s if probe.kind is ProbeKind.GRPC and agent.service_names else 0.0,
         startup_retries=cluster.startup_retries,
         waits_for_hosts=has_other_members(agent),
-        probed=probe.kind is not ProbeKind.NONE,
+        has_health_check=probe.kind is not ProbeKind.NONE,
         probe_interval_s=cluster.heartbeat_interval_s if probe.interval_s is None else probe.interval_s,
         failure_threshold=probe.failure_threshold,
-        busy_s=probe.busy_s,
+        max_busy_s=probe.busy_s,
         # Only gRPC tells a busy server from a hung one.
-        knows_busy=probe.kind is ProbeKind.GRPC,
+        can_detect_busy=probe.kind is ProbeKind.GRPC,
         restart=restart.type,
         backoff=restart.backoff,
         recycling_interval_s=agent.recycling.interval_s,
@@ -41,19 +41,19 @@ def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> Memb
         intensity=restart.intensity,
         auto_shutdown=restart.auto_shutdown,
         essential=agent.essential,
-        start_concurrency=agent.start_concurrency or STARTS_PER_PROCESSOR * processors,
-        takes_turns=agent.start_concurrency is None and probe.kind is not ProbeKind.NONE,
+        start_concurrency=agent.start_concurrency or STARTS_PER_CPU * cpu_count,
+        needs_start_slot=agent.start_concurrency is None and probe.kind is not ProbeKind.NONE,
         max_unavailable=agent.recycling.max_unavailable,
-        max_surge=max_surge_of(agent),
+        max_surge=compute_max_surge(agent),
         settle_s=agent.recycling.settle_s,
-        offer_limit_s=max(agent.startup_deadline_s, LEAST_LIMIT_S) if is_offered else None,
+        offer_limit_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
         is_job=agent.job is not None,
-        max_run_s=agent.max_run_s or DEFAULT_LIMIT_S,
+        max_run_s=agent.max_run_s or DEFAULT_MAX_RUN_S,
     )
 
 
-def max_surge_of(agent: AgentSpec) -> int:
-    """Return how many members of an agent may have a successor beside them."""
+def compute_max_surge(agent: AgentSpec) -> int:
+    """Return how many members of an agent may have a successor at the same time."""
     return 0 if explain_no_successor(agent) else agent.recycling.max_surge or agent.recycling.max_unavailable
 
 
@@ -74,7 +74,7 @@ def explain_no_successor(agent: AgentSpec) -> str:
     return next((reason for holds, reason in reasons if holds), "")
 
 
-def registrations_of(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:
+def build_registrations(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:
     """Return the registrations of a member that serves."""
     if agent.exclude_from_registry:
         return ()

@@ -7,18 +7,18 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
-from quaestor_actors.core.agent.failing_calls import Look, Watch
-from quaestor_actors.core.agent.offers import Answer, Offers
-from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
-from quaestor_actors.core.agent.trial import Stage, Trial
-from quaestor_actors.core.member.state import Fact, Member, own_name
+from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
+from quaestor_actors.core.agent.offers import OfferAnswer, PendingOffers
+from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
+from quaestor_actors.core.agent.trial import Trial, TrialStage
+from quaestor_actors.core.member.state import Fact, SupervisedMember, strip_successor_suffix
 
 
-class Phase(StrEnum):
-    """Where an agent is in its life."""
+class AgentPhase(StrEnum):
+    """The phase of an agent's lifecycle."""
 
     WAITING = "waiting"
-    """Until its dependencies are met; members that run already go on."""
+    """The agent waits for its dependencies; members that already run keep running."""
     RUNNING = "running"
     STOPPING = "stopping"
     GAVE_UP = "gave_up"
@@ -26,69 +26,76 @@ class Phase(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Group:
+class AgentState:
     """All members of an agent, by id, in the order of the specification."""
 
-    members: Mapping[str, Member] = field(default_factory=lambda: MappingProxyType({}))
-    configured: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    members: Mapping[str, SupervisedMember] = field(default_factory=lambda: MappingProxyType({}))
+    configured_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The configured members, each with the fingerprint of its `LaunchSpec`."""
-    phase: Phase = Phase.WAITING
+    phase: AgentPhase = AgentPhase.WAITING
     reason: str = ""
     """Why the agent is in this phase, for people."""
-    gate_open: bool = True
+    is_gate_open: bool = True
     """Whether members may start: the agent's dependencies have been met since its start."""
-    retired: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
-    """The last incarnations of forgotten members; a member that comes back counts on from there."""
-    restarts: tuple[float, ...] = ()
+    retired_incarnations: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The last incarnation of each removed member. A member that comes back continues from that number."""
+    restart_times: tuple[float, ...] = ()
     """The times of recent restarts."""
-    held: frozenset[str] = frozenset()
-    """Members that restart together: none of them starts before all have ended and the back-off is over."""
+    held_members: frozenset[str] = frozenset()
+    """The members that restart together. None starts before all have ended and the backoff is over."""
     rollout: Rollout = field(default_factory=Rollout)
     """The last rolling restart."""
-    beside: Mapping[str, Member] = field(default_factory=lambda: MappingProxyType({}))
-    """The second processes of members, by the member: a successor until it takes over, then the former process until it
-    ends. Their `member_id` is that of `core.member.state.beside`."""
+    successors: Mapping[str, SupervisedMember] = field(default_factory=lambda: MappingProxyType({}))
+    """The second process of each member that has one, by member id.
+
+    It is the successor until that replaces the old process, and then the old process until that ends. Its `member_id`
+    comes from `core.member.state.to_successor_id`.
+    """
     trial: Trial = field(default_factory=Trial)
     """The last change of the specification."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the newest specification."""
-    former_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
-    """The same in the last good one, during a trial."""
-    offers: Offers = field(default_factory=Offers)
-    """The new processes that the balancers have still to offer."""
-    calls: Watch = field(default_factory=Watch)
-    """How the calls of both versions have ended during the last change."""
-    ends_first: bool = False
+    previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The fixed port of each member in the last good specification, during a trial."""
+    offers: PendingOffers = field(default_factory=PendingOffers)
+    """The new processes that the balancers do not offer yet."""
+    call_watch: CallMonitorState = field(default_factory=CallMonitorState)
+    """The results of the calls to the old and the new version during the last change."""
+    must_stop_first: bool = False
     """Whether members end before their successors start, because a port is not free until then."""
     has_completed: bool = False
-    """All members of a one-off step have completed once since the cluster's start."""
+    """Whether all members of a one-off step have completed once since the cluster's start."""
     has_time_limit: bool = False
-    """The current run of a one-off step has held up a change."""
+    """Whether the current run of a one-off step has held up a change."""
     settles_at: float | None = None
     """When the trial has to be judged again; None: only events change anything."""
-    is_kept: bool = False
-    """A supervisor keeps these members. If a state file says so, that supervisor was killed, and did not stop in order
-    with its cluster."""
+    is_supervised: bool = False
+    """Whether a supervisor manages these members.
+
+    If a state file says so, that supervisor was killed, and did not stop in order with its cluster.
+    """
 
     @property
-    def everyone(self) -> list[Member]:
+    def all_processes(self) -> list[SupervisedMember]:
         """Every member, and every second process."""
-        return [*self.members.values(), *self.beside.values()]
+        return [*self.members.values(), *self.successors.values()]
 
-    def find(self, member_id: str) -> Member | None:
+    def find_process(self, member_id: str) -> SupervisedMember | None:
         """Return a member or a second process by its name."""
-        return self.members.get(member_id) or self.beside.get(own_name(member_id))
+        return self.members.get(member_id) or self.successors.get(strip_successor_suffix(member_id))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartAll:
     """Start the agent."""
 
-    gate_open: bool = True
-    """False: its members wait until `GateOpened`."""
-    fresh: bool = True
-    """The cluster was launched just now: members that were stopped or given up start again. There is one exception: if
-    the last supervisor was killed, members that an operator stopped or drained stay so."""
+    is_gate_open: bool = True
+    """Whether members may start at once; if not, they wait for `GateOpened`."""
+    is_fresh_launch: bool = True
+    """Whether the cluster was just launched, so that members that were stopped or given up start again.
+
+    There is one exception: if the last supervisor was killed, members that an operator stopped or drained stay so.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +105,7 @@ class GateOpened:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GateClosed:
-    """No member can start for now; members that run already go on, and are not replaced."""
+    """No member can start for now. Members that already run keep running, and are not replaced."""
 
     reason: str
 
@@ -125,47 +132,47 @@ class ReplaceAll:
 class MembersReconfigured:
     """The agent has a new specification."""
 
-    configured: Mapping[str, str]
-    """All of its members, each with the fingerprint of its `LaunchSpec`."""
-    added: str = "added to the configuration"
-    """The reason for new members, for people."""
-    gone: str = "no longer configured"
-    """The reason for members that stop, for people."""
-    change: int = 0
-    """The number of the change that brings the specification; 0: members take it on without a trial."""
-    former: Mapping[str, str] | None = None
+    configured_fingerprints: Mapping[str, str]
+    """The fingerprint of each member's `LaunchSpec`, for all members of the agent."""
+    added_reason: str = "added to the configuration"
+    """The reason that is reported for new members."""
+    removed_reason: str = "no longer configured"
+    """The reason that is reported for members that stop."""
+    change_number: int = 0
+    """The number of the change that brings the specification; 0: members get it without a trial."""
+    previous_fingerprints: Mapping[str, str] | None = None
     """The fingerprints of the last good specification, empty for a new agent; None: there is no trial."""
-    stage: Stage = Stage.REPLACE
-    released: frozenset[str] = frozenset()
-    """As in `Trial`."""
-    stopped: str = ""
+    stage: TrialStage = TrialStage.REPLACE
+    released_members: frozenset[str] = frozenset()
+    """The members that had to stop early, because others need their ports or their data."""
+    stop_reason: str = ""
     """Why the change has stopped; empty: it has not."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member."""
-    former_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
-    """The same in the last good specification."""
-    most: int | None = None
-    """How many members may take on the new specification; None: all."""
+    previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The fixed port of each member in the last good specification."""
+    max_members: int | None = None
+    """The maximum number of members that get the new specification; None: all."""
     has_new_check: bool = False
     """Whether the health of members is checked in another way than before."""
 
     @property
     def trial(self) -> Trial:
-        """The trial of this specification, before any member has taken it on."""
+        """The trial of this specification, before any member runs with it."""
         return Trial(
-            number=self.change,
-            goal=self.configured,
-            former=self.former,
+            change_number=self.change_number,
+            goal_fingerprints=self.configured_fingerprints,
+            previous_fingerprints=self.previous_fingerprints,
             stage=self.stage,
-            released=self.released,
-            stopped=self.stopped,
-            most=self.most,
+            released_members=self.released_members,
+            stop_reason=self.stop_reason,
+            max_members=self.max_members,
             has_new_check=self.has_new_check,
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberFact:
+class MemberFactReported:
     """A fact about one member."""
 
     member_id: str
@@ -185,7 +192,7 @@ class RestartRolling:
     """An operator restarts members one after the other; this replaces an earlier rolling restart."""
 
     members: tuple[str, ...]
-    reason: str = BY_HAND
+    reason: str = MANUAL_RESTART_REASON
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -197,18 +204,18 @@ class RunDue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffersAnswered:
-    """The balancers have answered about processes of `Offers.asked`."""
+    """The balancers have answered about processes of `PendingOffers.processes_to_query`."""
 
-    answers: tuple[Answer, ...]
+    answers: tuple[OfferAnswer, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallsCounted:
     """The balancers have answered how calls have ended."""
 
-    change: int
+    change_number: int
     """The number of the change for which they were asked."""
-    look: Look
+    poll: CallCountSnapshot
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,7 +230,7 @@ Event = (
     | StopAll
     | ReplaceAll
     | MembersReconfigured
-    | MemberFact
+    | MemberFactReported
     | RestartMember
     | RestartRolling
     | RunDue

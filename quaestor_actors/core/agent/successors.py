@@ -1,4 +1,4 @@
-"""What becomes of the process beside a member, which is to take the member's place."""
+"""Decides whether a member's successor waits, replaces the old process, or is stopped."""
 
 from __future__ import annotations
 
@@ -7,58 +7,71 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from quaestor_actors.core.agent import trial
-from quaestor_actors.core.agent.trial import Stage, Trial
-from quaestor_actors.core.member.state import LIVE, UP, Member, own_name
+from quaestor_actors.core.agent.trial import Trial, TrialStage
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
 
 
-class Fate(Enum):
-    """What follows for a successor."""
+class SuccessorOutcome(Enum):
+    """What happens next to a successor."""
 
     WAITS = auto()
-    """It starts, or has still to prove itself."""
+    """The successor is starting, or has not passed its trial yet."""
     TAKES_OVER = auto()
     NOT_NEEDED = auto()
-    """Its member stops, or the configuration has changed again."""
+    """The successor's member stops, or the configuration has changed again."""
     FAILED = auto()
-    """It ends, and the member goes on. Nobody tries again by itself."""
+    """The successor ends, and the old process keeps running. There is no automatic retry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
-    """The fate of a successor, with the reason for people."""
+class SuccessorVerdict:
+    """The decision about a successor, with a readable reason."""
 
-    fate: Fate
+    outcome: SuccessorOutcome
     reason: str = ""
 
 
-def judged(successor: Member, member: Member, change: Trial, *, goal: str, by_hand: bool) -> Verdict:
-    """Return what becomes of a successor.
+def judge_successor(
+    successor: SupervisedMember, member: SupervisedMember, change: Trial, *, goal: str, is_manual_restart: bool
+) -> SuccessorVerdict:
+    """Decide whether a successor waits, replaces the old process, is not needed, or has failed.
 
     Args:
-        successor: the process beside the member.
+        successor: the member's new process.
         member: the member.
         change: the last change of the specification.
         goal: the fingerprint that the successor has to have.
-        by_hand: whether an operator restarts the member.
+        is_manual_restart: whether an operator restarts the member.
     """
     if not member.wanted:
-        return Verdict(fate=Fate.NOT_NEEDED, reason="the member stops")
-    if successor.fingerprint not in {"", goal} or (member.fingerprint == goal and not by_hand):
-        return Verdict(fate=Fate.NOT_NEEDED, reason="the configuration changed again")
-    is_on_trial = change.is_open and not by_hand and own_name(successor.member_id) in change.left()
+        return SuccessorVerdict(outcome=SuccessorOutcome.NOT_NEEDED, reason="the member stops")
+    if successor.fingerprint not in {"", goal} or (member.fingerprint == goal and not is_manual_restart):
+        return SuccessorVerdict(outcome=SuccessorOutcome.NOT_NEEDED, reason="the configuration changed again")
+    is_on_trial = (
+        change.is_open
+        and not is_manual_restart
+        and strip_successor_suffix(successor.member_id) in change.list_pending_members()
+    )
     failure = trial.find_failure(successor)
-    if failure and (is_on_trial or by_hand):
-        return Verdict(fate=Fate.FAILED, reason=f"{failure}{_HINT if _CLASH.search(failure) else ''}")
+    if failure and (is_on_trial or is_manual_restart):
+        return SuccessorVerdict(
+            outcome=SuccessorOutcome.FAILED,
+            reason=f"{failure}{_NEVER_RUN_TWICE_HINT if _RESOURCE_CONFLICT_PATTERN.search(failure) else ''}",
+        )
     # Without a trial a successor that has failed is started again, as any member.
-    if successor.state not in UP or (member.state in LIVE and member.process is None and not member.foreign):
+    if successor.state not in HEALTHY_STATES or (
+        member.state in LIVE_STATES and member.process is None and not member.foreign
+    ):
         # If the member starts at this moment, the answer would reach the wrong process.
-        return Verdict(fate=Fate.WAITS)
-    may_take_over = not is_on_trial or (change.is_proven and change.stage is Stage.REPLACE and not change.is_doubted)
-    return Verdict(fate=Fate.TAKES_OVER if may_take_over else Fate.WAITS)
+        return SuccessorVerdict(outcome=SuccessorOutcome.WAITS)
+    may_take_over = not is_on_trial or (
+        change.is_proven and change.stage is TrialStage.REPLACE and not change.may_fail_more_calls
+    )
+    return SuccessorVerdict(outcome=SuccessorOutcome.TAKES_OVER if may_take_over else SuccessorOutcome.WAITS)
 
 
-_CLASH = re.compile(
+_RESOURCE_CONFLICT_PATTERN = re.compile(
     r"in use|EADDRINUSE|failed to bind|\block(?:ed|file)?\b|already running|another instance", re.IGNORECASE
 )
-"""Words of common programs. They decide nothing but whether the reason has the hint."""
-_HINT = " (if it needs a port or a lock of the old process, set neverRunTwice: true)"
+"""Matches how common programs report a port or lock in use. It only decides whether the reason has the hint."""
+_NEVER_RUN_TWICE_HINT = " (if it needs a port or a lock of the old process, set neverRunTwice: true)"

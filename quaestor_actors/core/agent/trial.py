@@ -1,8 +1,8 @@
-"""One agent's part in a change: which members take on the new specification, and why the change has stopped.
+"""One agent's part in a change: which members get the new specification, and why the change has stopped.
 
 The root tells the agent its stage (`core.changes.progress`). To prove the change, one new process must serve for the
 settling time. Old processes stop only in the last stage, unless they must stop first. Members that the change removes
-run on until the commit, which ends the trial.
+keep running until the commit, which ends the trial.
 """
 
 from __future__ import annotations
@@ -13,15 +13,21 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from types import MappingProxyType
 
-from quaestor_actors.core.member.state import LIVE, UP, Member, MemberState, own_name
+from quaestor_actors.core.member.state import (
+    HEALTHY_STATES,
+    LIVE_STATES,
+    MemberState,
+    SupervisedMember,
+    strip_successor_suffix,
+)
 
 
-class Stage(IntEnum):
+class TrialStage(IntEnum):
     """How far an agent may go with a change. State files hold the values."""
 
     WAIT = 0
     PROVE = 1
-    """One member tries it, or a one-off step runs."""
+    """One member tries the new specification, or a one-off step runs."""
     REPLACE = 2
 
 
@@ -29,199 +35,231 @@ class Stage(IntEnum):
 class Trial:
     """The last change of an agent's specification."""
 
-    number: int = 0
+    change_number: int = 0
     """The number of the change; 0: there is none."""
-    goal: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
-    """The members of the new specification, each with its fingerprint."""
-    former: Mapping[str, str] | None = None
-    """The same of the last good one, empty for a new agent; None: there is no way back, so all members change."""
-    stage: Stage = Stage.REPLACE
-    released: frozenset[str] = frozenset()
-    """Members that have had to stop early, because others need their ports or their data."""
-    most: int | None = None
-    """How many members may take it on; None: all."""
+    goal_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    """The fingerprint of each member in the new specification."""
+    previous_fingerprints: Mapping[str, str] | None = None
+    """The fingerprint of each member in the last good specification; empty for a new agent.
+
+    None: no rollback is possible, so all members change.
+    """
+    stage: TrialStage = TrialStage.REPLACE
+    released_members: frozenset[str] = frozenset()
+    """The members that had to stop early, because others need their ports or their data."""
+    max_members: int | None = None
+    """The maximum number of members that get the new specification; None: all."""
     has_new_check: bool = False
     """Whether the health of members is checked in another way than before."""
-    taken: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
-    """The members that have to run with the new specification already, each with the time from which on."""
-    attempts: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
-    """Those of them that have not proven it yet."""
-    served: frozenset[str] = frozenset()
-    """Members whose previous process passed its health check, and had to stop first. The new one must serve, too."""
+    switched_at: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    """The time at which each member was switched to the new specification, for those that were."""
+    unproven_since: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    """The entries of `switched_at` for the members that have not proven the new specification yet."""
+    previously_serving: frozenset[str] = frozenset()
+    """The members whose old process was healthy and had to stop first. Their new process must serve, too."""
     is_proven: bool = False
-    """Whether a member has served with it for the settling time."""
-    is_doubted: bool = False
-    """A new process seems to fail more calls than the old version, so the change waits (`core.agent.failing_calls`)."""
-    stopped: str = ""
+    """Whether a member has served with the new specification for the settling time."""
+    may_fail_more_calls: bool = False
+    """Whether a new process seems to fail more calls than the old version.
+
+    If so, the change waits (`core.agent.failing_calls`).
+    """
+    stop_reason: str = ""
     """Why the change has stopped; empty: it has not."""
 
     @property
-    def configured(self) -> Mapping[str, str]:
+    def configured_fingerprints(self) -> Mapping[str, str]:
         """The members that have to run now, each with its fingerprint."""
-        if self.former is None:
-            return self.goal
-        kept = {name: old for name, old in self.former.items() if name not in self.released}
-        now = kept | {name: self.goal[name] for name in self.taken if name in self.goal}
-        return MappingProxyType({name: now[name] for name in (*self.goal, *kept) if name in now})
+        if self.previous_fingerprints is None:
+            return self.goal_fingerprints
+        kept = {name: old for name, old in self.previous_fingerprints.items() if name not in self.released_members}
+        now = kept | {name: self.goal_fingerprints[name] for name in self.switched_at if name in self.goal_fingerprints}
+        return MappingProxyType({name: now[name] for name in (*self.goal_fingerprints, *kept) if name in now})
 
     @property
     def is_open(self) -> bool:
-        """Whether members may take on the new specification, and their failure stops the change."""
-        return self.former is not None and self.stage > Stage.WAIT and not self.stopped
+        """Whether members may get the new specification, and their failure stops the change."""
+        return self.previous_fingerprints is not None and self.stage > TrialStage.WAIT and not self.stop_reason
 
     @property
-    def replaces(self) -> bool:
+    def replaces_processes(self) -> bool:
         """Whether any member of the last good specification gets another process."""
-        return any(map(self.changes, self.former or ()))
+        return any(map(self.changes_member, self.previous_fingerprints or ()))
 
     @property
     def compares_calls(self) -> bool:
-        """Whether new processes are compared with an old version. That of a new agent is among the removed members."""
-        return self.is_open and (self.replaces or not self.former)
+        """Whether new processes are compared with an old version. A new agent's is among the removed members."""
+        return self.is_open and (self.replaces_processes or not self.previous_fingerprints)
 
     @property
-    def keeps_former_check(self) -> bool:
-        """Whether members are checked as before. If processes change, too, the successor shows that its check works."""
-        is_over = self.is_proven and self.stage is Stage.REPLACE and self.most is None
-        return self.has_new_check and bool(self.former) and not is_over and not self.replaces
+    def keeps_previous_check(self) -> bool:
+        """Whether members keep the previous health check. If processes change too, the successor tests the new one."""
+        is_over = self.is_proven and self.stage is TrialStage.REPLACE and self.max_members is None
+        return self.has_new_check and bool(self.previous_fingerprints) and not is_over and not self.replaces_processes
 
     @property
-    def tries_check(self) -> bool:
-        """Whether the new way of checking has to be tried on a process that goes on."""
-        return self.is_open and not self.is_proven and self.keeps_former_check
+    def is_testing_new_check(self) -> bool:
+        """Whether the new health check has to be tested on a process that keeps running."""
+        return self.is_open and not self.is_proven and self.keeps_previous_check
 
     @property
-    def affected(self) -> int:
+    def affected_member_count(self) -> int:
         """How many members the change starts or replaces while it is on trial."""
-        return sum(map(self.changes, self.goal))
+        return sum(map(self.changes_member, self.goal_fingerprints))
 
-    def changes(self, name: str) -> bool:
+    def changes_member(self, name: str) -> bool:
         """Return whether a member is new, or has another specification than the last good one."""
-        if self.former is None or name not in self.goal:
+        if self.previous_fingerprints is None or name not in self.goal_fingerprints:
             return False
-        return self.goal[name] != self.former.get(name)
+        return self.goal_fingerprints[name] != self.previous_fingerprints.get(name)
 
-    def is_had_by(self, member: Member) -> bool:
+    def is_applied_to_member(self, member: SupervisedMember) -> bool:
         """Return whether a member runs with the new specification, and that is a change for it."""
-        return self.changes(member.member_id) and member.fingerprint == self.goal[member.member_id]
+        return self.changes_member(member.member_id) and member.fingerprint == self.goal_fingerprints[member.member_id]
 
-    def is_tried_by(self, process: Member) -> bool:
-        """Return the same about a member or its second process."""
-        name = own_name(process.member_id)
-        return self.changes(name) and process.fingerprint == self.goal[name]
+    def is_applied_to_process(self, process: SupervisedMember) -> bool:
+        """Return whether a member's process or successor runs with the new specification, and that is a change."""
+        name = strip_successor_suffix(process.member_id)
+        return self.changes_member(name) and process.fingerprint == self.goal_fingerprints[name]
 
-    def has_ended_early(self, member: Member) -> bool:
+    def has_ended_early(self, member: SupervisedMember) -> bool:
         """Return whether a new process has ended normally, although it had to prove the change by serving."""
-        return member.completed and member.member_id in self.served and member.member_id in self.attempts
+        return (
+            member.completed and member.member_id in self.previously_serving and member.member_id in self.unproven_since
+        )
 
-    def left(self) -> list[str]:
-        """Return the members that have still to take on the new specification, now or at a later stage."""
-        if self.stopped or (self.most is not None and sum(map(self.changes, self.taken)) >= self.most):
+    def list_pending_members(self) -> list[str]:
+        """Return the members that have yet to get the new specification, now or at a later stage."""
+        if self.stop_reason or (
+            self.max_members is not None and sum(map(self.changes_member, self.switched_at)) >= self.max_members
+        ):
             return []
-        return [name for name in self.goal if name not in self.taken and self.changes(name)]
+        return [name for name in self.goal_fingerprints if name not in self.switched_at and self.changes_member(name)]
 
 
-def begin(before: Trial, members: Mapping[str, Member], offered: Trial, now: float) -> Trial:
-    """Return the trial of a specification that has just arrived, or the one that goes on with it.
+def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming: Trial, now: float) -> Trial:
+    """Return the trial for a specification that has just arrived: a new one, or the current one continued.
 
     Args:
         before: the last trial.
         members: all members of the agent.
-        offered: the new specification, and how far the agent may go with it.
+        incoming: the new specification, and how far the agent may go with it.
         now: monotonic seconds.
     """
-    is_same = offered.number == before.number
-    if offered.former is None:
-        everyone = dict.fromkeys(offered.goal if offered.number else (), now)
-        return replace(offered, taken=MappingProxyType(everyone), is_proven=is_same and before.is_proven)
+    is_same = incoming.change_number == before.change_number
+    if incoming.previous_fingerprints is None:
+        everyone = dict.fromkeys(incoming.goal_fingerprints if incoming.change_number else (), now)
+        return replace(incoming, switched_at=MappingProxyType(everyone), is_proven=is_same and before.is_proven)
     if not is_same:
-        running = (name for name, member in members.items() if member.process is not None and offered.is_had_by(member))
-        return take(offered, running, now, is_proven=False)
+        running = (
+            name
+            for name, member in members.items()
+            if member.process is not None and incoming.is_applied_to_member(member)
+        )
+        return record_switched_members(incoming, running, now, is_proven=False)
     # A canary's failures were the operator's to judge.
-    is_promoted = before.most is not None and offered.most is None
+    is_promoted = before.max_members is not None and incoming.max_members is None
     return replace(
-        offered,
+        incoming,
         # A new root begins with the first step again.
-        stage=max(before.stage, offered.stage),
-        released=before.released | offered.released,
-        taken=MappingProxyType({n: now if is_promoted else at for n, at in before.taken.items() if n in offered.goal}),
-        attempts=before.attempts,
-        served=before.served,
+        stage=max(before.stage, incoming.stage),
+        released_members=before.released_members | incoming.released_members,
+        switched_at=MappingProxyType(
+            {n: now if is_promoted else at for n, at in before.switched_at.items() if n in incoming.goal_fingerprints}
+        ),
+        unproven_since=before.unproven_since,
+        previously_serving=before.previously_serving,
         is_proven=before.is_proven,
-        is_doubted=before.is_doubted,
-        stopped=before.stopped or offered.stopped,
+        may_fail_more_calls=before.may_fail_more_calls,
+        stop_reason=before.stop_reason or incoming.stop_reason,
     )
 
 
-def is_well(member: Member) -> bool:
-    """Return whether a member serves, or may soon do so with its present specification."""
-    is_new = member.wanted and not member.failures and member.state in LIVE | {MemberState.PENDING}
-    return member.state in UP or is_new
+def is_serving_or_starting(member: SupervisedMember) -> bool:
+    """Return whether a member serves, or may soon serve with its current specification."""
+    is_new = member.wanted and not member.failures and member.state in LIVE_STATES | {MemberState.PENDING}
+    return member.state in HEALTHY_STATES or is_new
 
 
-def _rests(member: Member | None) -> bool:
+def _is_stopped_by_operator(member: SupervisedMember | None) -> bool:
     """Return whether an operator has stopped a member. It proves nothing, and changes at the commit."""
-    return member is not None and member.is_stopped_by_hand
+    return member is not None and member.is_stopped_by_operator
 
 
-def count_missing(trial: Trial, members: Mapping[str, Member]) -> int:
-    """Return how many members will still take on the new specification, unless the change stops."""
-    left = sum(not _rests(members.get(name)) for name in trial.left())
-    return left if trial.most is None else max(0, min(left, trial.most - sum(map(trial.changes, trial.taken))))
+def count_pending_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> int:
+    """Return how many members will still get the new specification, unless the change stops."""
+    left = sum(not _is_stopped_by_operator(members.get(name)) for name in trial.list_pending_members())
+    return (
+        left
+        if trial.max_members is None
+        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.switched_at))))
+    )
 
 
 def choose_goals(
-    trial: Trial, members: Mapping[str, Member], *, followed: AbstractSet[str], blocked: AbstractSet[str]
+    trial: Trial,
+    members: Mapping[str, SupervisedMember],
+    *,
+    with_successor: AbstractSet[str],
+    blocked_members: AbstractSet[str],
 ) -> Mapping[str, str]:
-    """Return the fingerprint of each member, with the new one for members that may take it on now.
+    """Return the fingerprint of each member: the new one for members that may switch to it now.
 
     Args:
-        trial: the present one.
+        trial: the current trial.
         members: all members of the agent.
-        followed: members whose successor has started already.
-        blocked: members whose new port another member still has.
+        with_successor: members whose successor has started already.
+        blocked_members: members whose new port another member still has.
     """
-    left = trial.left()
-    if not left or not trial.is_open or trial.tries_check:
-        return trial.configured
-    under_way = [name for name in left if name in followed]
-    waiting = [name for name in left if name not in followed | blocked and not _rests(members.get(name))]
-    waiting.sort(key=lambda name: _rank(members.get(name)))
-    free = count_missing(trial, members) - len(under_way)
-    is_risky = trial.replaces and any(is_well(member) for name, member in members.items() if name in trial.goal)
-    if trial.is_doubted:
+    left = trial.list_pending_members()
+    if not left or not trial.is_open or trial.is_testing_new_check:
+        return trial.configured_fingerprints
+    under_way = [name for name in left if name in with_successor]
+    waiting = [
+        name
+        for name in left
+        if name not in with_successor | blocked_members and not _is_stopped_by_operator(members.get(name))
+    ]
+    waiting.sort(key=lambda name: _rank_for_rollout(members.get(name)))
+    free = count_pending_members(trial, members) - len(under_way)
+    is_risky = trial.replaces_processes and any(
+        is_serving_or_starting(member) for name, member in members.items() if name in trial.goal_fingerprints
+    )
+    if trial.may_fail_more_calls:
         free = 0
     elif is_risky and not trial.is_proven:
-        free = min(free, 1 - len(under_way) - len(trial.attempts))
-    elif is_risky and trial.stage is not Stage.REPLACE:
+        free = min(free, 1 - len(under_way) - len(trial.unproven_since))
+    elif is_risky and trial.stage is not TrialStage.REPLACE:
         free = 0
     chosen = {*under_way, *waiting[: max(0, free)]}
-    return MappingProxyType({**trial.configured, **{name: trial.goal[name] for name in left if name in chosen}})
+    return MappingProxyType(
+        {**trial.configured_fingerprints, **{name: trial.goal_fingerprints[name] for name in left if name in chosen}}
+    )
 
 
-def _rank(member: Member | None) -> int:
+def _rank_for_rollout(member: SupervisedMember | None) -> int:
     """Return a member's place in the order of a change. Clients lose nothing if it does not serve."""
-    if member is None or member.state not in UP:
+    if member is None or member.state not in HEALTHY_STATES:
         return 0
     # A drained member gets no successor, so it stops only after another one has proven the change.
     return 2 if member.state is MemberState.DRAINED else 1
 
 
-def take(trial: Trial, names: Iterable[str], now: float, *, is_proven: bool) -> Trial:
-    """Return the trial after members have taken on the new specification.
+def record_switched_members(trial: Trial, names: Iterable[str], now: float, *, is_proven: bool) -> Trial:
+    """Return the trial after members were switched to the new specification.
 
     Args:
-        trial: the present one.
+        trial: the current trial.
         names: the members.
         now: monotonic seconds.
         is_proven: whether they have proven it already.
     """
     new = dict.fromkeys(names, now)
-    trial = replace(trial, taken=MappingProxyType({**trial.taken, **new}))
-    return trial if is_proven else replace(trial, attempts=MappingProxyType({**trial.attempts, **new}))
+    trial = replace(trial, switched_at=MappingProxyType({**trial.switched_at, **new}))
+    return trial if is_proven else replace(trial, unproven_since=MappingProxyType({**trial.unproven_since, **new}))
 
 
-def find_failure(member: Member, since: float = 0.0) -> str:
+def find_failure(member: SupervisedMember, since: float = 0.0) -> str:
     """Return why a process that was started after `since` has failed; empty if it has not."""
     if member.failed_at is not None and member.failed_at >= since:
         return member.cause
@@ -229,102 +267,121 @@ def find_failure(member: Member, since: float = 0.0) -> str:
     return member.reason if is_unhealthy and member.wanted and not member.planned else ""
 
 
-def judge(
+def judge_trial(
     trial: Trial,
-    members: Mapping[str, Member],
-    beside: Mapping[str, Member],
+    members: Mapping[str, SupervisedMember],
+    successors: Mapping[str, SupervisedMember],
     now: float,
     settle_s: float,
     *,
-    unconfirmed: AbstractSet[str] = frozenset(),
+    unconfirmed_ids: AbstractSet[str] = frozenset(),
 ) -> Trial:
-    """Return the trial after a check of its processes. Those that are `unconfirmed` by the balancers prove nothing."""
-    if trial.is_proven and trial.former is None:
+    """Return the trial after a check of its processes. Those that the balancers have not confirmed prove nothing."""
+    if trial.is_proven and trial.previous_fingerprints is None:
         return trial
     for name, failure in _find_failures(trial, members):
-        trial = fail(trial, name, failure)
-    if trial.stopped:
+        trial = fail_trial(trial, name, failure)
+    if trial.stop_reason:
         return trial
-    if not trial.is_proven and not trial.is_doubted:
-        own, second = ({n: m for n, m in each.items() if m.member_id not in unconfirmed} for each in (members, beside))
-        if any(at <= now for at in _settle_times(trial, own, second, settle_s)):
+    if not trial.is_proven and not trial.may_fail_more_calls:
+        own, second = (
+            {n: m for n, m in each.items() if m.member_id not in unconfirmed_ids} for each in (members, successors)
+        )
+        if any(at <= now for at in _iter_settle_times(trial, own, second, settle_s)):
             trial = replace(trial, is_proven=True)
-    attempts = {name: at for name, at in trial.attempts.items() if _is_open_attempt(trial, name, members.get(name))}
-    return trial if attempts == trial.attempts else replace(trial, attempts=MappingProxyType(attempts))
+    attempts = {name: at for name, at in trial.unproven_since.items() if _is_unproven(trial, name, members.get(name))}
+    return trial if attempts == trial.unproven_since else replace(trial, unproven_since=MappingProxyType(attempts))
 
 
-def _is_open_attempt(trial: Trial, name: str, member: Member | None) -> bool:
-    """Return whether a member that has taken on the new specification has still to prove it."""
-    if member is None or member.completed or not member.wanted or name not in trial.taken:
+def _is_unproven(trial: Trial, name: str, member: SupervisedMember | None) -> bool:
+    """Return whether a member that was switched to the new specification has yet to prove it."""
+    if member is None or member.completed or not member.wanted or name not in trial.switched_at:
         return False
-    if not trial.changes(name):
+    if not trial.changes_member(name):
         # `scale` has given it to the last good specification, too.
         return False
-    serves = member.state in UP and member.fingerprint == trial.goal.get(name)
+    serves = member.state in HEALTHY_STATES and member.fingerprint == trial.goal_fingerprints.get(name)
     return not (serves and trial.is_proven)
 
 
-def _settle_times(
-    trial: Trial, members: Mapping[str, Member], beside: Mapping[str, Member], settle_s: float
+def _iter_settle_times(
+    trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
 ) -> Iterator[float]:
     """Yield when each process that serves with the new specification has done so for the settling time."""
-    for name, since in trial.taken.items():
+    for name, since in trial.switched_at.items():
         member = members.get(name)
-        is_new = trial.former is None or trial.changes(name)
-        if member is None or not is_new or member.fingerprint != trial.goal.get(name):
+        is_new = trial.previous_fingerprints is None or trial.changes_member(name)
+        if member is None or not is_new or member.fingerprint != trial.goal_fingerprints.get(name):
             continue
-        if member.state in UP:
+        if member.state in HEALTHY_STATES:
             yield max(member.since, since) + settle_s
         elif member.completed:
             yield member.since
-    for name, second in beside.items() if trial.is_open else ():
-        is_tried = trial.tries_check if second.foreign else trial.changes(name)
-        if is_tried and second.wanted and second.state in UP and second.fingerprint == trial.goal.get(name):
+    for name, second in successors.items() if trial.is_open else ():
+        is_tried = trial.is_testing_new_check if second.foreign else trial.changes_member(name)
+        if (
+            is_tried
+            and second.wanted
+            and second.state in HEALTHY_STATES
+            and second.fingerprint == trial.goal_fingerprints.get(name)
+        ):
             yield second.since + settle_s
 
 
-def _find_failures(trial: Trial, members: Mapping[str, Member]) -> Iterator[tuple[str, str]]:
+def _find_failures(trial: Trial, members: Mapping[str, SupervisedMember]) -> Iterator[tuple[str, str]]:
     """Yield the members that have failed with the new specification.
 
     Canaries may fail once they are complete: an operator compares them with the others. After the change has stopped,
     only members that have not proven it go back.
     """
-    goes_on = trial.most is None or trial.stage is not Stage.REPLACE or count_missing(trial, members) > 0
-    is_watched = goes_on and not trial.stopped
-    for name, since in trial.taken.items():
+    goes_on = (
+        trial.max_members is None or trial.stage is not TrialStage.REPLACE or count_pending_members(trial, members) > 0
+    )
+    is_watched = goes_on and not trial.stop_reason
+    for name, since in trial.switched_at.items():
         member = members.get(name)
-        if member is None or not trial.is_had_by(member) or not (is_watched or name in trial.attempts):
+        if member is None or not trial.is_applied_to_member(member) or not (is_watched or name in trial.unproven_since):
             continue
         has_ended = member.state is MemberState.FAILED or trial.has_ended_early(member)
         if failure := find_failure(member, since) or (member.reason if has_ended else ""):
             yield name, failure
 
 
-def fail(trial: Trial, name: str, reason: str) -> Trial:
-    """Return the trial as stopped, because the new process of a member has failed. The member goes back."""
-    taken, attempts = ({n: at for n, at in each.items() if n != name} for each in (trial.taken, trial.attempts))
-    stopped = trial.stopped or f"{name}: {reason}"
-    return replace(trial, taken=MappingProxyType(taken), attempts=MappingProxyType(attempts), stopped=stopped)
+def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
+    """Return the trial as stopped, because a member's new process has failed. The member is rolled back."""
+    taken, attempts = (
+        {n: at for n, at in each.items() if n != name} for each in (trial.switched_at, trial.unproven_since)
+    )
+    stopped = trial.stop_reason or f"{name}: {reason}"
+    return replace(
+        trial, switched_at=MappingProxyType(taken), unproven_since=MappingProxyType(attempts), stop_reason=stopped
+    )
 
 
 def find_settle_time(
-    trial: Trial, members: Mapping[str, Member], beside: Mapping[str, Member], settle_s: float
+    trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
 ) -> float | None:
-    """Return when the first new process has served for the settling time; None: none serves, or one has."""
-    if trial.stopped or trial.is_proven or trial.is_doubted:
+    """Return when the first new process completes the settling time; None: none serves, or one already has."""
+    if trial.stop_reason or trial.is_proven or trial.may_fail_more_calls:
         return None
-    return min(_settle_times(trial, members, beside, settle_s), default=None)
+    return min(_iter_settle_times(trial, members, successors, settle_s), default=None)
 
 
-def find_finished(trial: Trial, members: Mapping[str, Member]) -> Stage:
+def find_finished_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -> TrialStage:
     """Return the last stage that the agent has finished."""
-    if trial.former is None:
-        needs_proof = bool(trial.number) and any(member.wanted for member in members.values() if member.configured)
+    if trial.previous_fingerprints is None:
+        needs_proof = bool(trial.change_number) and any(
+            member.wanted for member in members.values() if member.configured
+        )
     else:
-        tried = trial.goal if trial.tries_check else filter(trial.changes, trial.goal)
-        needs_proof = any(not _rests(members.get(name)) for name in tried)
+        tried = (
+            trial.goal_fingerprints
+            if trial.is_testing_new_check
+            else filter(trial.changes_member, trial.goal_fingerprints)
+        )
+        needs_proof = any(not _is_stopped_by_operator(members.get(name)) for name in tried)
     if needs_proof and not trial.is_proven:
-        return Stage.WAIT
-    if trial.attempts or trial.is_doubted:
-        return Stage.WAIT
-    return min(trial.stage, Stage.PROVE if count_missing(trial, members) else Stage.REPLACE)
+        return TrialStage.WAIT
+    if trial.unproven_since or trial.may_fail_more_calls:
+        return TrialStage.WAIT
+    return min(trial.stage, TrialStage.PROVE if count_pending_members(trial, members) else TrialStage.REPLACE)

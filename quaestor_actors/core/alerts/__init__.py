@@ -1,1 +1,1 @@
-"""Which incidents people hear of, when, and in which words."""
+"""Alerts: which incidents are reported, when, and in which words."""

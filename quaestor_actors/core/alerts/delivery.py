@@ -7,92 +7,98 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.alerts.message import Message
+from quaestor_actors.core.alerts.message import AlertMessage
 
-FIRST_PAUSE_S = 5.0
-LONGEST_PAUSE_S = 300.0
-KEPT_S = 24 * 3600.0
-"""After this time a message is dropped."""
+FIRST_RETRY_DELAY_S = 5.0
+MAX_RETRY_DELAY_S = 300.0
+MAX_MESSAGE_AGE_S = 24 * 3600.0
+"""The age in seconds at which an undelivered message is dropped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Letter:
-    """A message that has not arrived."""
+class PendingNotification:
+    """A message that has not been delivered yet."""
 
     number: int
-    message: Message
+    message: AlertMessage
     at: float
-    """When it was written, in seconds since the epoch."""
+    """When the message was created, in seconds since the epoch."""
     tries: int = 0
     problem: str = ""
-    """Why the last try was in vain."""
+    """Why the last attempt failed."""
     due_at: float = 0.0
-    """When it is sent next, in monotonic seconds; 0: at once."""
+    """When the next attempt is due, in monotonic seconds; 0: at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Outbox:
+class NotificationOutbox:
     """The messages for one receiver, the oldest first."""
 
-    letters: tuple[Letter, ...] = ()
-    under_way: int | None = None
-    """The number of the one that is being sent."""
-    last: int = 0
-    """The number of the newest one."""
+    notifications: tuple[PendingNotification, ...] = ()
+    in_flight_number: int | None = None
+    """The number of the notification that is being sent."""
+    last_number: int = 0
+    """The number of the newest notification."""
 
 
-def add(outbox: Outbox, message: Message, *, at: float) -> Outbox:
+def enqueue_message(outbox: NotificationOutbox, message: AlertMessage, *, at: float) -> NotificationOutbox:
     """Return the outbox with one more message, written at this time in seconds since the epoch."""
-    letter = Letter(number=outbox.last + 1, message=message, at=at)
-    return replace(outbox, letters=(*outbox.letters, letter), last=letter.number)
+    notification = PendingNotification(number=outbox.last_number + 1, message=message, at=at)
+    return replace(outbox, notifications=(*outbox.notifications, notification), last_number=notification.number)
 
 
-def next_letter(outbox: Outbox, now: float) -> Letter | None:
-    """Return the letter to send now; None: there is none, or one is under way."""
-    if outbox.under_way is not None:
+def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNotification | None:
+    """Return the notification to send now; None: there is none, or one is in flight."""
+    if outbox.in_flight_number is not None:
         return None
     return min(
-        (each for each in _first(outbox) if each.due_at <= now),
+        (each for each in _list_oldest_per_incident(outbox) if each.due_at <= now),
         key=lambda each: (each.tries, each.number),
         default=None,
     )
 
 
-def next_at(outbox: Outbox) -> float | None:
-    """Return when the next letter is due, in monotonic seconds; None: there is none, or one is under way."""
-    return None if outbox.under_way is not None else min((each.due_at for each in _first(outbox)), default=None)
+def find_next_due_time(outbox: NotificationOutbox) -> float | None:
+    """Return when the next notification is due, in monotonic seconds; None: there is none, or one is in flight."""
+    return (
+        None
+        if outbox.in_flight_number is not None
+        else min((each.due_at for each in _list_oldest_per_incident(outbox)), default=None)
+    )
 
 
-def _first(outbox: Outbox) -> tuple[Letter, ...]:
-    """Return the oldest letter about each incident."""
-    return tuple({each.message.id: each for each in reversed(outbox.letters)}.values())
+def _list_oldest_per_incident(outbox: NotificationOutbox) -> tuple[PendingNotification, ...]:
+    """Return the oldest notification about each incident."""
+    return tuple({each.message.id: each for each in reversed(outbox.notifications)}.values())
 
 
-def sending(outbox: Outbox, letter: Letter) -> Outbox:
-    """Return the outbox while a letter is being sent."""
-    return replace(outbox, under_way=letter.number)
+def mark_in_flight(outbox: NotificationOutbox, notification: PendingNotification) -> NotificationOutbox:
+    """Return the outbox with a notification marked as being sent."""
+    return replace(outbox, in_flight_number=notification.number)
 
 
-def sent(outbox: Outbox) -> Outbox:
-    """Return the outbox after the letter under way has arrived."""
-    letters = tuple(each for each in outbox.letters if each.number != outbox.under_way)
-    return replace(outbox, letters=letters, under_way=None)
+def record_delivery(outbox: NotificationOutbox) -> NotificationOutbox:
+    """Return the outbox after the notification in flight was delivered."""
+    notifications = tuple(each for each in outbox.notifications if each.number != outbox.in_flight_number)
+    return replace(outbox, notifications=notifications, in_flight_number=None)
 
 
-def failed(outbox: Outbox, problem: str, now: float, *, at: float, wait_s: float = 0.0) -> tuple[Outbox, bool]:
-    """Return the outbox after the letter under way has not arrived, and whether it is sent again.
+def record_failure(
+    outbox: NotificationOutbox, problem: str, now: float, *, at: float, wait_s: float = 0.0
+) -> tuple[NotificationOutbox, bool]:
+    """Return the outbox after the notification in flight has failed, and whether it will be retried.
 
     Args:
-        outbox: before.
+        outbox: the outbox before the failure.
         problem: why it has not arrived.
         now: monotonic seconds.
         at: the same time in seconds since the epoch.
-        wait_s: how long the receiver wants to have peace.
+        wait_s: the delay that the receiver has asked for.
     """
-    letter = next(each for each in outbox.letters if each.number == outbox.under_way)
-    if at - letter.at >= KEPT_S:
-        return sent(outbox), False
-    pause_s = max(wait_s, min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(letter.tries, 10)))
-    again = replace(letter, tries=letter.tries + 1, problem=problem, due_at=now + pause_s)
-    letters = tuple(again if each is letter else each for each in outbox.letters)
-    return replace(outbox, letters=letters, under_way=None), True
+    notification = next(each for each in outbox.notifications if each.number == outbox.in_flight_number)
+    if at - notification.at >= MAX_MESSAGE_AGE_S:
+        return record_delivery(outbox), False
+    delay_s = max(wait_s, min(MAX_RETRY_DELAY_S, FIRST_RETRY_DELAY_S * 2.0 ** min(notification.tries, 10)))
+    again = replace(notification, tries=notification.tries + 1, problem=problem, due_at=now + delay_s)
+    notifications = tuple(again if each is notification else each for each in outbox.notifications)
+    return replace(outbox, notifications=notifications, in_flight_number=None), True

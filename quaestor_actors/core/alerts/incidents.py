@@ -1,10 +1,10 @@
-"""Decides which incidents a receiver hears of: a pure state machine for each receiver.
+"""Decides which incidents are reported to a receiver: a pure state machine for each receiver.
 
 It compares what is wrong now with what the receiver knows. So a lost observation changes nothing, and neither does a
 restart: the next observation leads to the same messages.
 
-- Things that go wrong together are one incident, with one message. It is over when all of them are well.
-- Something that fails again and again, and is well for moments in between, stays one incident.
+- Things that go wrong together are one incident, with one message. It is over when all of them have recovered.
+- Something that fails again and again, and recovers briefly in between, stays one incident.
 - A second message about an open incident only tells that it has become worse.
 """
 
@@ -17,62 +17,62 @@ from enum import StrEnum
 
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
-GATHER_S = 5.0
-"""The time in which others may go wrong that belong into the same message."""
-PAUSE_S = 60.0
-"""The least time between two messages about new incidents of one kind. Those that come meanwhile share the next one."""
-RESTORED_S = 30.0
-"""After a restart, the time until something that nobody mentions is well: its supervisor may not have reported yet."""
+GROUPING_WINDOW_S = 5.0
+"""The seconds to wait for further failures that belong in the same message."""
+MIN_ALERT_INTERVAL_S = 60.0
+"""The minimum seconds between two messages about new incidents of a kind. Those in between share the next one."""
+RESTART_GRACE_S = 30.0
+"""The seconds after a restart in which no incident is resolved: its supervisor may not have reported yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trouble:
+class AlertCondition:
     """Something that is wrong now."""
 
     subject: str
-    """The thing that is in trouble, by one name for as long as it lasts: `Worker/2`, `host a3`."""
+    """The name of the affected thing, which stays the same while the condition lasts: `Worker/2`, `host a3`."""
     kind: IncidentKind
     since: float
-    """Seconds since the epoch."""
+    """When the condition began, in seconds since the epoch."""
     reason: str
-    """For people."""
+    """A readable explanation of the condition."""
     agent: str = ""
     """The name of the agent or actor; empty: it concerns the cluster."""
     is_delayed: bool = False
-    """It may pass by itself, so it counts only after the receiver's `unhealthySeconds`."""
+    """Whether the condition may pass by itself, and so counts only after the receiver's `unhealthySeconds`."""
     member: str = ""
-    """The member whose output may explain it."""
+    """The member whose output may explain the condition."""
     stage: str = ""
-    """Another stage of the same trouble is worth another message."""
+    """The stage of the condition. Each new stage causes another message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class ConditionsObserved:
     """Everything that is wrong now."""
 
-    troubles: tuple[Trouble, ...]
-    unsure: frozenset[str] = frozenset()
-    """Subjects that may be well soon, or not: nothing changes for them. All others are well."""
+    conditions: tuple[AlertCondition, ...]
+    uncertain_subjects: frozenset[str] = frozenset()
+    """The subjects that may or may not recover soon; nothing changes for them. All others are healthy."""
     at: float
     """The time in seconds since the epoch."""
     is_last: bool = False
-    """The cluster ends, so nothing may wait for others."""
+    """Whether the cluster is stopping, so that no alert may wait for others."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Incident:
-    """Something that the receiver has heard of, and that is not over."""
+    """A failure that was reported to the receiver, and is not resolved."""
 
     subjects: tuple[str, ...]
-    """The first one names the incident."""
+    """The names of the affected things. The first one names the incident."""
     kind: IncidentKind
     since: float
-    """Seconds since the epoch."""
+    """When the incident began, in seconds since the epoch."""
     stages: frozenset[str]
-    """The stages that the receiver has heard of."""
+    """The stages that were reported to the receiver."""
 
 
-class Action(StrEnum):
+class AlertAction(StrEnum):
     """The purpose of a message, in the words of PagerDuty, which others use, too."""
 
     TRIGGER = "trigger"
@@ -80,154 +80,177 @@ class Action(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Tell:
+class SendAlert:
     """Send the receiver a message."""
 
-    action: Action
+    action: AlertAction
     incident: Incident
-    troubles: tuple[Trouble, ...] = ()
-    """Those that are news; none: it is over."""
+    conditions: tuple[AlertCondition, ...] = ()
+    """The conditions that are new to the receiver; empty: the incident is resolved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Case:
-    """A trouble of which the receiver does not know."""
+class PendingAlert:
+    """An alert condition that has not been reported to the receiver yet."""
 
-    trouble: Trouble
+    condition: AlertCondition
     due_at: float
-    """When it counts. Monotonic seconds."""
-    is_present: bool = True
-    """False: it may have passed."""
+    """When the condition begins to count, in monotonic seconds."""
+    is_active: bool = True
+    """Whether the condition was in the last observation; if not, it may have passed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class State:
-    """The incidents that a receiver has heard of, and those that it may hear of soon."""
+class IncidentState:
+    """The incidents that were reported to a receiver, and the conditions that may be reported soon."""
 
     incidents: tuple[Incident, ...] = ()
-    cases: Mapping[str, Case] = field(default_factory=dict)
-    """By subject."""
-    told_at: Mapping[IncidentKind, float] = field(default_factory=dict)
-    """When the last trouble of a kind was told, in monotonic seconds."""
+    pending_alerts: Mapping[str, PendingAlert] = field(default_factory=dict)
+    """The conditions that are not reported yet, by subject."""
+    last_sent_at: Mapping[IncidentKind, float] = field(default_factory=dict)
+    """When a condition of each kind was last reported, in monotonic seconds."""
     restored_at: float = -math.inf
-    """When the incidents were read from a file, likewise."""
+    """When the incidents were read from a file, in monotonic seconds."""
 
 
-def decide(state: State, seen: Seen, now: float, receiver: ReceiverSpec) -> tuple[State, tuple[Tell, ...]]:
+def decide_alerts(
+    state: IncidentState, observation: ConditionsObserved, now: float, receiver: ReceiverSpec
+) -> tuple[IncidentState, tuple[SendAlert, ...]]:
     """Return the state after an observation, and the messages that follow, in order.
 
     Args:
-        state: before.
-        seen: what is wrong now.
+        state: the state before the observation.
+        observation: what is wrong now.
         now: monotonic seconds.
         receiver: who gets the messages.
     """
-    present = {trouble.subject: trouble for trouble in seen.troubles if _concerns(receiver, trouble)}
-    lasting = {trouble.subject for trouble in seen.troubles} | seen.unsure
-    is_early = now < state.restored_at + RESTORED_S
-    told = [
-        Tell(action=Action.RESOLVE, incident=incident)
+    active = {
+        condition.subject: condition for condition in observation.conditions if _concerns_receiver(receiver, condition)
+    }
+    lasting = {condition.subject for condition in observation.conditions} | observation.uncertain_subjects
+    is_early = now < state.restored_at + RESTART_GRACE_S
+    alerts = [
+        SendAlert(action=AlertAction.RESOLVE, incident=incident)
         for incident in state.incidents
         if not is_early and lasting.isdisjoint(incident.subjects)
     ]
-    over = {tell.incident for tell in told}
+    over = {alert.incident for alert in alerts}
     incidents = {subject: each for each in state.incidents if each not in over for subject in each.subjects}
-    cases = {
-        subject: case
-        for subject in dict.fromkeys((*present, *(state.cases.keys() & lasting)))
-        if (case := _case(state.cases.get(subject), present.get(subject), incidents.get(subject), seen, now, receiver))
+    pending_alerts = {
+        subject: pending
+        for subject in dict.fromkeys((*active, *(state.pending_alerts.keys() & lasting)))
+        if (
+            pending := _update_pending_alert(
+                state.pending_alerts.get(subject),
+                active.get(subject),
+                incidents.get(subject),
+                observation,
+                now,
+                receiver,
+            )
+        )
     }
-    ripe = _ripe(cases, state.told_at, now, is_last=seen.is_last)
-    told += (news := _news(ripe, incidents))
-    told_subjects = {trouble.subject for trouble in ripe}
-    after = {tell.incident.subjects: tell.incident for tell in news}
+    due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=observation.is_last)
+    alerts += (triggers := _build_trigger_alerts(due_conditions, incidents))
+    reported_subjects = {condition.subject for condition in due_conditions}
+    after = {alert.incident.subjects: alert.incident for alert in triggers}
     kept = {each.subjects: each for each in state.incidents if each not in over}
     return replace(
         state,
         incidents=tuple((kept | after).values()),
-        cases={subject: case for subject, case in cases.items() if subject not in told_subjects},
-        told_at={**state.told_at, **dict.fromkeys((trouble.kind for trouble in ripe), now)},
-    ), tuple(told)
+        pending_alerts={
+            subject: pending for subject, pending in pending_alerts.items() if subject not in reported_subjects
+        },
+        last_sent_at={**state.last_sent_at, **dict.fromkeys((condition.kind for condition in due_conditions), now)},
+    ), tuple(alerts)
 
 
-def _concerns(receiver: ReceiverSpec, trouble: Trouble) -> bool:
-    return trouble.kind in receiver.incidents and (not receiver.agents or trouble.agent in receiver.agents)
+def _concerns_receiver(receiver: ReceiverSpec, condition: AlertCondition) -> bool:
+    return condition.kind in receiver.incidents and (not receiver.agents or condition.agent in receiver.agents)
 
 
-def _stage(trouble: Trouble) -> str:
-    return f"{trouble.kind} {trouble.stage}"
+def _format_stage(condition: AlertCondition) -> str:
+    return f"{condition.kind} {condition.stage}"
 
 
-def _stages(troubles: Iterable[Trouble]) -> frozenset[str]:
-    """Return what a receiver knows after it has heard of troubles. Less than a member that is given up is no news."""
-    found = {_stage(trouble) for trouble in troubles}
+def _list_reported_stages(conditions: Iterable[AlertCondition]) -> frozenset[str]:
+    """Return the stages that a report of these conditions covers. "Given up" implies "unhealthy"."""
+    found = {_format_stage(condition) for condition in conditions}
     return frozenset(found | {each.replace(IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY) for each in found})
 
 
-def _case(
-    before: Case | None,
-    trouble: Trouble | None,
+def _update_pending_alert(
+    before: PendingAlert | None,
+    condition: AlertCondition | None,
     incident: Incident | None,
-    seen: Seen,
+    observation: ConditionsObserved,
     now: float,
     receiver: ReceiverSpec,
-) -> Case | None:
-    """Return what the receiver does not know of a subject; None: nothing."""
-    if trouble is None:
-        # It may fail again at once. What was given up is started by somebody, or told in another way.
-        return replace(before, is_present=False) if before is not None and before.trouble.is_delayed else None
-    if incident is not None and _stage(trouble) in incident.stages:
+) -> PendingAlert | None:
+    """Return the pending alert about a subject; None: there is nothing to report."""
+    if condition is None:
+        # It may fail again at once. What was given up is started by somebody, or reported in another way.
+        return replace(before, is_active=False) if before is not None and before.condition.is_delayed else None
+    if incident is not None and _format_stage(condition) in incident.stages:
         return None
     due_at = now
-    if trouble.is_delayed:
-        due_at = max(now, now - max(0.0, seen.at - trouble.since) + receiver.unhealthy_s)
-    if before is not None and before.trouble.stage == trouble.stage:
-        # Between two failures it may have been well for a moment.
+    if condition.is_delayed:
+        due_at = max(now, now - max(0.0, observation.at - condition.since) + receiver.unhealthy_s)
+    if before is not None and before.condition.stage == condition.stage:
+        # Between two failures it may have recovered for a moment.
         due_at = min(due_at, before.due_at)
-    return Case(trouble=trouble, due_at=due_at)
+    return PendingAlert(condition=condition, due_at=due_at)
 
 
-def _ripe(
-    cases: Mapping[str, Case], told_at: Mapping[IncidentKind, float], now: float, *, is_last: bool
-) -> tuple[Trouble, ...]:
-    """Return the troubles to tell now. Of members that crash together, some may serve for a moment."""
-    due: dict[IncidentKind, list[Case]] = {}
-    for case in cases.values():
-        if case.due_at <= now:
-            due.setdefault(case.trouble.kind, []).append(case)
+def _select_due_conditions(
+    pending_alerts: Mapping[str, PendingAlert], last_sent_at: Mapping[IncidentKind, float], now: float, *, is_last: bool
+) -> tuple[AlertCondition, ...]:
+    """Return the conditions to report now. Of members that crash together, some may serve for a moment."""
+    due: dict[IncidentKind, list[PendingAlert]] = {}
+    for pending in pending_alerts.values():
+        if pending.due_at <= now:
+            due.setdefault(pending.condition.kind, []).append(pending)
     return tuple(
-        case.trouble
+        pending.condition
         for kind, group in due.items()
-        if is_last or (any(case.is_present for case in group) and now >= _telling_at(kind, group, told_at))
-        for case in group
+        if is_last
+        or (any(pending.is_active for pending in group) and now >= _compute_send_time(kind, group, last_sent_at))
+        for pending in group
     )
 
 
-def _telling_at(kind: IncidentKind, group: Iterable[Case], told_at: Mapping[IncidentKind, float]) -> float:
-    """Return when to tell troubles of a kind that count already."""
-    return max(min(case.due_at for case in group) + GATHER_S, told_at.get(kind, -math.inf) + PAUSE_S)
+def _compute_send_time(
+    kind: IncidentKind, group: Iterable[PendingAlert], last_sent_at: Mapping[IncidentKind, float]
+) -> float:
+    """Return when to report the conditions of a kind that are already due."""
+    return max(
+        min(pending.due_at for pending in group) + GROUPING_WINDOW_S,
+        last_sent_at.get(kind, -math.inf) + MIN_ALERT_INTERVAL_S,
+    )
 
 
-def _by_name(trouble: Trouble) -> tuple[str, int, str]:
-    """Return the key of an order in which `W/10` comes after `W/2`."""
-    return trouble.agent, len(trouble.subject), trouble.subject
+def _build_sort_key(condition: AlertCondition) -> tuple[str, int, str]:
+    """Return a sort key by which `W/10` comes after `W/2`."""
+    return condition.agent, len(condition.subject), condition.subject
 
 
-def _news(ripe: Iterable[Trouble], incidents: Mapping[str, Incident]) -> list[Tell]:
-    """Return a message for each incident that has become worse, and one for all new troubles of a kind."""
-    groups: dict[Incident | IncidentKind, list[Trouble]] = {}
-    for trouble in sorted(ripe, key=_by_name):
-        groups.setdefault(incidents.get(trouble.subject, trouble.kind), []).append(trouble)
-    told = []
-    for known, troubles in groups.items():
+def _build_trigger_alerts(
+    due_conditions: Iterable[AlertCondition], incidents: Mapping[str, Incident]
+) -> list[SendAlert]:
+    """Return a message for each incident that has become worse, and one for all new conditions of a kind."""
+    groups: dict[Incident | IncidentKind, list[AlertCondition]] = {}
+    for condition in sorted(due_conditions, key=_build_sort_key):
+        groups.setdefault(incidents.get(condition.subject, condition.kind), []).append(condition)
+    alerts = []
+    for known, conditions in groups.items():
         if isinstance(known, Incident):
-            incident = replace(known, stages=known.stages | _stages(troubles))
+            incident = replace(known, stages=known.stages | _list_reported_stages(conditions))
         else:
             incident = Incident(
-                subjects=tuple(trouble.subject for trouble in troubles),
+                subjects=tuple(condition.subject for condition in conditions),
                 kind=known,
-                since=min(trouble.since for trouble in troubles),
-                stages=_stages(troubles),
+                since=min(condition.since for condition in conditions),
+                stages=_list_reported_stages(conditions),
             )
-        told.append(Tell(action=Action.TRIGGER, incident=incident, troubles=tuple(troubles)))
-    return told
+        alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
+    return alerts

@@ -10,21 +10,21 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from quaestor_actors.core.alerts.incidents import Action, Incident, Tell, Trouble
-from quaestor_actors.core.hosts.selector import named
+from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
+from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
 
 WHOLE_CLUSTER: Final = "the cluster"
-"""The subject of a trouble that ends it."""
+"""The subject of an alert condition that stops the whole cluster."""
 OUTPUT_LINES: Final = 10
-_MOST_REASONS: Final = 3
-_LONGEST_REASON: Final = 250
+_MAX_REASONS: Final = 3
+_MAX_REASON_LENGTH: Final = 250
 OUTPUT_CHARACTERS: Final = 1000
-"""Slack takes 3000 characters in one text."""
-_NUMBERS: Final = re.compile(r"\d+")
-"""Ports and pids differ among members that fail for the same reason."""
+"""The maximum length of the output in a message. Slack accepts 3000 characters in one text."""
+_NUMBER_PATTERN: Final = re.compile(r"\d+")
+"""Matches numbers: ports and pids differ among members that fail for the same reason."""
 
-_WHAT: Final[Mapping[IncidentKind, tuple[str, str]]] = {
+_PHRASES_BY_KIND: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.GIVEN_UP: ("was given up", "were given up"),
     IncidentKind.UNHEALTHY: ("is unhealthy", "are unhealthy"),
     IncidentKind.HOST_LOST: ("is lost", "are lost"),
@@ -34,9 +34,9 @@ _WHAT: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.CERTIFICATE: ("has to be renewed", "have to be renewed"),
     IncidentKind.JOB_FAILED: ("has failed", "have failed"),
 }
-"""For one subject, and for several."""
-_PAST: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
-_COMMANDS: Final = {
+"""The words for each kind of incident, in the singular and in the plural."""
+_PAST_TENSE: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
+_COMMANDS_BY_KIND: Final = {
     IncidentKind.HOST_LOST: "hosts",
     IncidentKind.ETCD_AWAY: "status",
     IncidentKind.ETCD_SPACE: "status",
@@ -46,122 +46,122 @@ _COMMANDS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Message:
+class AlertMessage:
     """A message to a receiver. The placeholders of `core.alerts.placeholders` have the names of these fields."""
 
     id: str
-    """The same in all messages about one incident."""
+    """The id of the incident, which all messages about it share."""
     action: str
-    """`trigger`, or `resolve` when it is over."""
+    """The purpose of the message: `trigger`, or `resolve` when the incident is over."""
     kind: str
     cluster: str
     host: str
     """The host that reports it; without `hosts` in the configuration, the name of the machine."""
     summary: str
-    """One line."""
+    """A description of the incident in one line."""
     reason: str
     output: str
-    """The last lines of a member."""
+    """The last lines of a member's output."""
     since: str
-    """ISO 8601, in UTC."""
+    """When the incident began, in ISO 8601 and UTC."""
     duration: str
-    """How long it lasted, for people; empty: it is not over."""
+    """How long the incident lasted, in words; empty: it is not over."""
     command: str
-    """It explains more."""
+    """The command line that shows more about the incident."""
 
     @property
     def text(self) -> str:
-        """Everything, for people."""
+        """The whole message as readable text."""
         facts = [self.reason, f"Since {self.since}, reported by {self.host}.", f"More: {self.command}"]
         if self.output:
             facts.append(f"Last output:\n{self.output}")
         return "\n\n".join(filter(None, (self.summary, *facts)))
 
     @property
-    def values(self) -> dict[str, str]:
+    def placeholder_values(self) -> dict[str, str]:
         """The values of the placeholders."""
         return {name.capitalize(): value for name, value in to_document(self).items()}
 
 
-def to_document(message: Message) -> dict[str, Any]:
-    """Return what programs get, and webhooks without a `body`."""
+def to_document(message: AlertMessage) -> dict[str, Any]:
+    """Return the document that programs get, and webhooks without a `body`."""
     names = ("id", "action", "kind", "cluster", "host", "summary", "reason", "output", "since", "duration", "command")
     return {name: getattr(message, name) for name in (*names, "text")}
 
 
-def worded(tell: Tell, *, cluster: str, host: str, output: Sequence[str] = (), at: float) -> Message:
+def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence[str] = (), at: float) -> AlertMessage:
     """Return the message about an incident.
 
     Args:
-        tell: what to say.
-        cluster: its name.
-        host: that of this host.
+        alert: the alert to describe.
+        cluster: the name of the cluster.
+        host: the name of this host.
         output: the last lines of the first member.
-        at: the present time, in seconds since the epoch.
+        at: the current time, in seconds since the epoch.
     """
-    incident = tell.incident
-    is_over = tell.action is Action.RESOLVE
-    duration = _duration(at - incident.since) if is_over else ""
-    kind = incident.kind if is_over else tell.troubles[0].kind
-    subjects = incident.subjects if is_over else tuple(trouble.subject for trouble in tell.troubles)
-    verb, _, rest = _WHAT[kind][len(subjects) > 1].partition(" ")
-    what = f"{named(subjects)} {_PAST.get(verb, verb) if is_over else verb} {rest}"
-    return Message(
+    incident = alert.incident
+    is_over = alert.action is AlertAction.RESOLVE
+    duration = _format_duration(at - incident.since) if is_over else ""
+    kind = incident.kind if is_over else alert.conditions[0].kind
+    subjects = incident.subjects if is_over else tuple(condition.subject for condition in alert.conditions)
+    auxiliary, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
+    what = f"{format_member_list(subjects)} {_PAST_TENSE.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
+    return AlertMessage(
         id=f"{cluster} {incident.subjects[0]}",
-        action=tell.action.value,
+        action=alert.action.value,
         kind=kind.value,
         cluster=cluster,
         host=host,
         summary=f"{cluster}: over after {duration}: {what}" if is_over else f"{cluster}: {what}",
-        reason=_reasons(tell.troubles),
+        reason=_summarize_reasons(alert.conditions),
         output="\n".join(output)[-OUTPUT_CHARACTERS:],
-        since=_moment(incident.since),
+        since=_format_time(incident.since),
         duration=duration,
-        command=_command(incident, kind, cluster),
+        command=_suggest_command(incident, kind, cluster),
     )
 
 
-def trial(*, cluster: str, host: str, at: float) -> Message:
-    """Return the message that tries out a receiver."""
-    return Message(
+def build_test_message(*, cluster: str, host: str, at: float) -> AlertMessage:
+    """Return the message that tests a receiver."""
+    return AlertMessage(
         id=f"{cluster} trial",
-        action=Action.TRIGGER.value,
+        action=AlertAction.TRIGGER.value,
         kind="trial",
         cluster=cluster,
         host=host,
         summary=f"{cluster}: this is a trial",
         reason="Somebody has run `quaestor notify --test`. Nothing is wrong.",
         output="",
-        since=_moment(at),
+        since=_format_time(at),
         duration="",
         command="quaestor notify --test",
     )
 
 
-def _reasons(troubles: Sequence[Trouble]) -> str:
-    """Return why, each reason once, the most frequent one first."""
+def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
+    """Return the reasons of the conditions, each once, the most frequent first."""
     alike: dict[str, str] = {}
-    counts = Counter(_NUMBERS.sub("", trouble.reason) for trouble in troubles)
-    for trouble in troubles:
-        alike.setdefault(_NUMBERS.sub("", trouble.reason), trouble.reason)
-    found = [(alike[each][:_LONGEST_REASON], count) for each, count in counts.most_common(_MOST_REASONS)]
+    counts = Counter(_NUMBER_PATTERN.sub("", condition.reason) for condition in conditions)
+    for condition in conditions:
+        alike.setdefault(_NUMBER_PATTERN.sub("", condition.reason), condition.reason)
+    found = [(alike[each][:_MAX_REASON_LENGTH], count) for each, count in counts.most_common(_MAX_REASONS)]
     if len(counts) == 1:
         return found[0][0]
-    return "\n".join(f"{count} of {len(troubles)}: {reason}" for reason, count in found)
+    return "\n".join(f"{count} of {len(conditions)}: {reason}" for reason, count in found)
 
 
-def _command(incident: Incident, kind: IncidentKind, cluster: str) -> str:
-    words = [_COMMANDS[kind]] if kind in _COMMANDS else ["explain", incident.subjects[0]]
+def _suggest_command(incident: Incident, kind: IncidentKind, cluster: str) -> str:
+    words = [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", incident.subjects[0]]
     if incident.subjects[0] == WHOLE_CLUSTER:
         words = ["events"]
     return shlex.join(("quaestor", *words, "--cluster", cluster))
 
 
-def _moment(at: float) -> str:
+def _format_time(at: float) -> str:
     return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     minutes, rest = divmod(max(0, int(seconds)), 60)
     hours, minutes = divmod(minutes, 60)
     if hours:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-NAMES: Final = (
+PLACEHOLDER_NAMES: Final = (
     "Action",
     "Cluster",
     "Command",
@@ -21,19 +21,19 @@ NAMES: Final = (
     "Summary",
     "Text",
 )
-"""Those of a message; `core.alerts.message` says what they mean."""
+"""The names of a message's placeholders; `core.alerts.message` says what they mean."""
 
-_MESSAGE: Final = re.compile(rf"\{{({'|'.join(NAMES)})\}}")
-_SECRET: Final = re.compile(r"\{secret:([\w.-]+)\}", re.ASCII | re.IGNORECASE)
-_ALL: Final = re.compile(f"{_MESSAGE.pattern}|{_SECRET.pattern}", re.ASCII)
+_MESSAGE_PLACEHOLDER: Final = re.compile(rf"\{{({'|'.join(PLACEHOLDER_NAMES)})\}}")
+_SECRET_PLACEHOLDER: Final = re.compile(r"\{secret:([\w.-]+)\}", re.ASCII | re.IGNORECASE)
+_ANY_PLACEHOLDER: Final = re.compile(f"{_MESSAGE_PLACEHOLDER.pattern}|{_SECRET_PLACEHOLDER.pattern}", re.ASCII)
 
 
-def filled(template: Any, values: Mapping[str, str], secrets: Mapping[str, str]) -> Any:
-    """Return plain data with the placeholders in its texts filled. What they stand for is never searched for others.
+def fill_placeholders(template: Any, values: Mapping[str, str], secrets: Mapping[str, str]) -> Any:
+    """Return plain data with the placeholders in its strings filled. Inserted values are not expanded again.
 
     Args:
         template: text, or lists and mappings with texts.
-        values: by the names in `NAMES`.
+        values: by the names in `PLACEHOLDER_NAMES`.
         secrets: by name.
 
     Raises:
@@ -41,39 +41,39 @@ def filled(template: Any, values: Mapping[str, str], secrets: Mapping[str, str])
     """
     match template:
         case str():
-            return _ALL.sub(lambda found: values[found[1]] if found[1] else secrets[found[2]], template)
+            return _ANY_PLACEHOLDER.sub(lambda found: values[found[1]] if found[1] else secrets[found[2]], template)
         case Mapping():
-            return {key: filled(value, values, secrets) for key, value in template.items()}
+            return {key: fill_placeholders(value, values, secrets) for key, value in template.items()}
         case list() | tuple():
-            return [filled(value, values, secrets) for value in template]
+            return [fill_placeholders(value, values, secrets) for value in template]
         case _:
             return template
 
 
-def texts_in(template: Any) -> Iterator[str]:
-    """Yield the texts of plain data."""
+def iter_strings(template: Any) -> Iterator[str]:
+    """Yield all strings in nested lists and mappings."""
     match template:
         case str():
             yield template
         case Mapping():
             for value in template.values():
-                yield from texts_in(value)
+                yield from iter_strings(value)
         case list() | tuple():
             for value in template:
-                yield from texts_in(value)
+                yield from iter_strings(value)
 
 
-def without_placeholders(text: str) -> str:
-    """Return what a template itself has of a text."""
-    return _ALL.sub("", text)
+def strip_placeholders(text: str) -> str:
+    """Return a text without its placeholders."""
+    return _ANY_PLACEHOLDER.sub("", text)
 
 
-def secrets_named(template: Any) -> tuple[str, ...]:
-    """Return the names of the secrets that plain data needs."""
-    return tuple(dict.fromkeys(name for text in texts_in(template) for name in _SECRET.findall(text)))
+def list_secret_names(template: Any) -> tuple[str, ...]:
+    """Return the names of the secrets that a template refers to."""
+    return tuple(dict.fromkeys(name for text in iter_strings(template) for name in _SECRET_PLACEHOLDER.findall(text)))
 
 
-def secrets_in(content: bytes) -> dict[str, str]:
+def parse_secrets(content: bytes) -> dict[str, str]:
     """Return the secrets of a file, by name. A line has a name, a space, and the secret.
 
     Raises:

@@ -7,45 +7,45 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from quaestor_actors.core.backup.contents import Backup, JobName
-from quaestor_actors.core.etcd.space import Space
-from quaestor_actors.core.job.record import Record
+from quaestor_actors.core.etcd.space import DatabaseSpace
+from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
 
 BATCH_BYTES: Final = 250_000
-"""etcd takes 1.5 MB at once, but less must be on its disks within a second."""
+"""The maximum size of a batch. etcd accepts 1.5 MB, but less has to reach its disks within a second."""
 ENTRY_BYTES: Final = 64
-"""About what etcd stores for a change besides its key and its value."""
+"""The approximate bytes that etcd stores for a change besides its key and its value."""
 PAGE_FACTOR: Final = 1.25
-"""The pages of etcd's database are not full."""
+"""The overhead factor of etcd's database, whose pages are not full."""
 
 
-def compare_values(backup: Backup, present: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
+def compare_values(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
     """Yield the values to delete (None), and then those to write. Groups that the backup does not know keep theirs."""
-    yield from ((name, None) for name in present if name.group in backup.groups and name not in backup.values)
-    yield from ((name, value) for name, value in backup.values.items() if present.get(name) != value)
+    yield from ((name, None) for name in current if name.group in backup.groups and name not in backup.values)
+    yield from ((name, value) for name, value in backup.values.items() if current.get(name) != value)
 
 
-def count_changes(backup: Backup, present: Mapping[ValueName, str]) -> dict[tuple[str, str], Counter[str]]:
+def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tuple[str, str], Counter[str]]:
     """Return how many keys are to `add`, `replace` and `delete`, for each group and state with any."""
     counts: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    for name, value in compare_values(backup, present):
-        counts[name.group, name.state]["delete" if value is None else "replace" if name in present else "add"] += 1
+    for name, value in compare_values(backup, current):
+        counts[name.group, name.state]["delete" if value is None else "replace" if name in current else "add"] += 1
     return dict(counts)
 
 
-def list_operations(backup: Backup, present: Mapping[ValueName, str]) -> Iterator[Operation]:
+def list_operations(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[Operation]:
     """Yield the operations that give the groups of a backup its values."""
-    for name, value in compare_values(backup, present):
+    for name, value in compare_values(backup, current):
         yield Delete(key=name.path) if value is None else Put(key=name.path, value=value)
 
 
-def describe_lack_of_space(backup: Backup, present: Mapping[ValueName, str], space: Space) -> str:
+def describe_space_shortage(backup: Backup, current: Mapping[ValueName, str], space: DatabaseSpace) -> str:
     """Return why a restore would fill etcd before its end; empty: it fits, by an estimate.
 
-    Deletions make no room: previous values take space until the history is compacted.
+    Deletions free no space: previous values take space until the history is compacted.
     """
-    sizes = (len(name.path.encode()) + len((value or "").encode()) for name, value in compare_values(backup, present))
+    sizes = (len(name.path.encode()) + len((value or "").encode()) for name, value in compare_values(backup, current))
     needed = int(sum(size + ENTRY_BYTES for size in sizes) * PAGE_FACTOR)
     if not space.quota_bytes or space.used_bytes + needed <= space.quota_bytes:
         return ""
@@ -55,7 +55,7 @@ def describe_lack_of_space(backup: Backup, present: Mapping[ValueName, str], spa
     )
 
 
-def divide(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
+def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
     """Yield at least one batch of operations. Each fits a transaction, and leaves room for one more operation."""
     batch: list[Operation] = []
     size = 0
@@ -69,11 +69,13 @@ def divide(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
     yield batch
 
 
-def assign_records(saved: Mapping[JobName, Record], jobs: Iterable[JobName]) -> dict[JobName, Record]:
+def assign_records(saved_records: Mapping[JobName, JobHistory], jobs: Iterable[JobName]) -> dict[JobName, JobHistory]:
     """Return the record for each job whose agent a backup knows.
 
     A job takes the record of its own host. The hosts may be others now: then it takes that of another, a paused one
     first, because a pause is easier to undo than a run.
     """
-    by_agent = {name.agent: record for name, record in sorted(saved.items(), key=lambda each: bool(each[1].paused))}
-    return {job: saved.get(job, by_agent[job.agent]) for job in jobs if job.agent in by_agent}
+    by_agent = {
+        name.agent: record for name, record in sorted(saved_records.items(), key=lambda each: bool(each[1].paused))
+    }
+    return {job: saved_records.get(job, by_agent[job.agent]) for job in jobs if job.agent in by_agent}

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from quaestor_actors.core.job.record import Record
+from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.core.peers.keys import ValueName
 
 
@@ -15,7 +15,7 @@ class JobName(NamedTuple):
 
     agent: str
     host: str = ""
-    """Empty: it floats, or its cluster has one host."""
+    """The job's host; empty: the job floats, or its cluster has one host."""
 
     def __str__(self) -> str:
         return f"{self.agent}@{self.host}" if self.host else self.agent
@@ -23,25 +23,25 @@ class JobName(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
-    """The lasting data of groups, and of one cluster."""
+    """The persistent data of groups, and of one cluster."""
 
     taken_at: float
-    """In seconds since the epoch."""
+    """When the backup was taken, in seconds since the epoch."""
     cluster: str = ""
-    """Empty: it has only groups."""
+    """The name of the cluster; empty: the backup has only groups."""
     only_group: str = ""
     """The group that was asked for; empty: it has all groups of its etcd."""
-    source: str = ""
+    source_id: str = ""
     """A random text that etcd keeps for backups of this scope. It is lost with the data, and restored with them.
     Empty: there was no etcd, or it refused the text."""
     is_local: bool = False
     """Whether the groups were in the peers daemon's own etcd for one machine."""
-    highest: int = 0
-    """No token or revision that had been handed out was higher; 0: there was no etcd."""
+    highest_revision: int = 0
+    """An upper bound of all tokens and revisions that had been issued; 0: there was no etcd."""
     groups: frozenset[str] = frozenset()
-    """All that had members or values."""
+    """The names of all groups that had members or values."""
     values: Mapping[ValueName, str] = field(default_factory=dict)
-    jobs: Mapping[JobName, Record] = field(default_factory=dict)
+    jobs: Mapping[JobName, JobHistory] = field(default_factory=dict)
     steps: Mapping[str, str] = field(default_factory=dict)
     """The records of floating one-off steps, by their agents."""
 
@@ -52,19 +52,20 @@ def select_group(backup: Backup, group: str) -> Backup:
         return backup
     values = {name: value for name, value in backup.values.items() if name.group == group}
     return replace(
-        backup, cluster="", only_group=group, source="", groups=frozenset({group}), values=values, jobs={}, steps={}
+        backup, cluster="", only_group=group, source_id="", groups=frozenset({group}), values=values, jobs={}, steps={}
     )
 
 
 def describe_loss(previous: Backup, new: Backup) -> str:
-    """Return why a file may have data that a new backup lacks, to continue a sentence about it; empty: it has none."""
+    """Return why a file may have data that a new backup lacks, as the rest of a sentence; empty: it has none."""
     if (scope := _describe_scope(previous)) != _describe_scope(new):
         return f"has a backup of {scope}, and the new one is of {_describe_scope(new)}"
-    if previous.highest and not (previous.source and previous.source == new.source):
+    if previous.highest_revision and not (previous.source_id and previous.source_id == new.source_id):
         return "has a backup that is not known to be of this etcd's current data, so it may have data that are lost"
-    if previous.highest > new.highest:
+    if previous.highest_revision > new.highest_revision:
         return (
-            f"has a backup up to revision {previous.highest}, and the new one only up to {new.highest}, so it may have "
+            f"has a backup up to revision {previous.highest_revision}, "
+            f"and the new one only up to {new.highest_revision}, so it may have "
             "data that are lost"
         )
     return ""

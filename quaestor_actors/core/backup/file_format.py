@@ -13,22 +13,22 @@ from sys import intern
 from typing import Any, Final, TypeVar
 
 from quaestor_actors.core.backup.contents import Backup, JobName
-from quaestor_actors.core.job.record import Record, record_in, text_of
+from quaestor_actors.core.job.record import JobHistory, format_job_record, parse_job_record
 from quaestor_actors.core.peers.keys import ValueName
 
 T = TypeVar("T")
 
 FORMAT: Final = "quaestor-backup"
 VERSION: Final = 1
-BEGINNING: Final = f'{{"format":"{FORMAT}",'.encode()
-"""The first bytes in every version."""
+FILE_PREFIX: Final = f'{{"format":"{FORMAT}",'.encode()
+"""The first bytes of a backup file, in every version."""
 
-_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
+_PARSE_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
 
 class UnusableBackupError(ValueError):
-    """The text says what is wrong with the file."""
+    """A backup file cannot be used. The message says why."""
 
 
 def format_backup(backup: Backup) -> Iterator[bytes]:
@@ -38,7 +38,7 @@ def format_backup(backup: Backup) -> Iterator[bytes]:
         line = f"{_encode(document)}\n".encode(errors="backslashreplace")
         checksum.update(line)
         yield line
-    yield _format_end(checksum.hexdigest())
+    yield _format_checksum_line(checksum.hexdigest())
 
 
 def parse_header(line: bytes) -> Backup:
@@ -49,18 +49,18 @@ def parse_header(line: bytes) -> Backup:
     """
     try:
         document = json.loads(line)
-        if (version := _take(document, "version", int)) == VERSION:
+        if (version := _read_field(document, "version", int)) == VERSION:
             return Backup(
-                taken_at=_take(document, "taken_at", float),
-                cluster=_take(document, "cluster", str),
+                taken_at=_read_field(document, "taken_at", float),
+                cluster=_read_field(document, "cluster", str),
                 only_group=str(document.get("only_group", "")),
-                source=str(document.get("source", "")),
-                is_local=_take(document, "is_local", bool),
-                highest=_take(document, "highest", int),
-                groups=frozenset(map(str, _take(document, "groups", list))),
+                source_id=str(document.get("source", "")),
+                is_local=_read_field(document, "is_local", bool),
+                highest_revision=_read_field(document, "highest", int),
+                groups=frozenset(map(str, _read_field(document, "groups", list))),
             )
-    except _ERRORS as error:
-        raise _describe_damage(line, 1) from error
+    except _PARSE_ERRORS as error:
+        raise _build_damage_error(line, 1) from error
     raise UnusableBackupError(f"has format {version}, and this version of quaestor reads format {VERSION}")
 
 
@@ -74,7 +74,7 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
     first = next(rest, b"")
     header, checksum = parse_header(first), sha256(first)
     values: dict[ValueName, str] = {}
-    jobs: dict[JobName, Record] = {}
+    jobs: dict[JobName, JobHistory] = {}
     steps: dict[str, str] = {}
     for number, line in enumerate(rest, start=2):
         try:
@@ -82,19 +82,21 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
             if "sha256" in document:
                 break
             if "job" in document:
-                job = JobName(_take(document, "job", str), _take(document, "host", str))
-                jobs[job] = record_in(_take(document, "record", str))
+                job = JobName(_read_field(document, "job", str), _read_field(document, "host", str))
+                jobs[job] = parse_job_record(_read_field(document, "record", str))
             elif "step" in document:
-                steps[_take(document, "step", str)] = _take(document, "record", str)
+                steps[_read_field(document, "step", str)] = _read_field(document, "record", str)
             else:
-                name = ValueName(intern(document["group"]), intern(document["state"]), _take(document, "key", str))
-                values[name] = _take(document, "value", str)
-        except _ERRORS as error:
-            raise _describe_damage(line, number) from error
+                name = ValueName(
+                    intern(document["group"]), intern(document["state"]), _read_field(document, "key", str)
+                )
+                values[name] = _read_field(document, "value", str)
+        except _PARSE_ERRORS as error:
+            raise _build_damage_error(line, number) from error
         checksum.update(line)
     else:
         raise UnusableBackupError("is cut off: its checksum is missing")
-    if line != _format_end(checksum.hexdigest()) or next(rest, None) is not None:
+    if line != _format_checksum_line(checksum.hexdigest()) or next(rest, None) is not None:
         raise UnusableBackupError("is damaged: it does not match its checksum")
     return replace(header, values=values, jobs=jobs, steps=steps)
 
@@ -106,29 +108,29 @@ def _list_documents(backup: Backup) -> Iterator[dict[str, Any]]:
         "taken_at": float(backup.taken_at),
         "cluster": backup.cluster,
         "only_group": backup.only_group,
-        "source": backup.source,
+        "source": backup.source_id,
         "is_local": backup.is_local,
-        "highest": backup.highest,
+        "highest": backup.highest_revision,
         "groups": sorted(backup.groups),
     }
     for (group, state, key), value in backup.values.items():
         yield {"group": group, "state": state, "key": key, "value": value}
     for (agent, host), record in backup.jobs.items():
-        yield {"job": agent, "host": host, "record": text_of(record)}
+        yield {"job": agent, "host": host, "record": format_job_record(record)}
     for agent, text in backup.steps.items():
         yield {"step": agent, "record": text}
 
 
-def _format_end(checksum: str) -> bytes:
+def _format_checksum_line(checksum: str) -> bytes:
     return f"{_encode({'sha256': checksum})}\n".encode()
 
 
-def _take(document: Mapping[str, Any], name: str, kind: type[T]) -> T:
+def _read_field(document: Mapping[str, Any], name: str, kind: type[T]) -> T:
     if not isinstance(found := document[name], kind):
         raise TypeError(f"{name} is no {kind.__name__}")
     return found
 
 
-def _describe_damage(line: bytes, number: int) -> UnusableBackupError:
+def _build_damage_error(line: bytes, number: int) -> UnusableBackupError:
     what = "damaged" if line.endswith(b"\n") else "cut off"
     return UnusableBackupError(f"is {what} in line {number}")

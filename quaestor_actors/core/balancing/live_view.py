@@ -25,27 +25,30 @@ from types import MappingProxyType
 from typing import NamedTuple, assert_never
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, OrderChange, OrderMemory, Ranking
+from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, OrderCache, OrderChange, Ranking
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 
-_SHARDS = 32
-"""With a thousand locations, copying one shard and the tuple of shards costs a tenth of copying one large dict."""
+_SHARD_COUNT = 32
+"""The number of shards of a service's locations.
 
-_GROUPS = 32
-"""Hand-outs within such a part of their lifetime are kept as one group, however many there are."""
+With a thousand locations, copying one shard and the tuple of shards costs a tenth of copying one large dict.
+"""
+
+_HAND_OUT_GROUP_COUNT = 32
+"""The number of time slices in a hand-out's lifetime. All hand-outs of one slice are kept as one group."""
 
 _NO_SHARES: Mapping[Location, float] = MappingProxyType({})
 
 _FULL_REPORT = LoadReport(request_capacity=1, current_requests=1)
-"""Stands in for the report of a location that has always been too busy to send one."""
+"""The substitute report for a location that has always been too busy to send one."""
 
 
-class Offering(StrEnum):
+class OfferStatus(StrEnum):
     """Whether the balancer sends clients to a location."""
 
     PENDING = "pending"
-    """Its first health check or load report has not arrived yet."""
+    """The location's first health check or load report has not arrived yet."""
     OFFERED = "offered"
     WITHHELD = "withheld"
 
@@ -55,20 +58,20 @@ class HandOuts(NamedTuple):
 
     groups: tuple[tuple[float, int], ...] = ()
     total: int = 0
-    """The number of all of them."""
+    """The number of hand-outs in all groups."""
 
-    def with_more(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
-        """Return them with further hand-outs, and without those whose lifetime is over."""
+    def with_added(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
+        """Return the hand-outs with `times` new ones, and without those whose lifetime is over."""
         groups, total = self.groups, self.total + times
-        if groups and now < groups[-1][0] + lifetime_s / _GROUPS:
+        if groups and now < groups[-1][0] + lifetime_s / _HAND_OUT_GROUP_COUNT:
             began_at, number = groups[-1]
             return HandOuts((*groups[:-1], (began_at, number + times)), total)
         lapsed = bisect_right(groups, (now - lifetime_s, math.inf))
         total -= sum(number for _, number in groups[:lapsed])
         return HandOuts((*groups[lapsed:], (now, times)), total)
 
-    def without_oldest(self, number: int) -> HandOuts:
-        """Return them without this many, or none if there are fewer."""
+    def drop_oldest(self, number: int) -> HandOuts:
+        """Return the hand-outs without the oldest `number` of them; none if there are fewer."""
         if number >= self.total:
             return NO_HAND_OUTS
         left, groups = number, list(self.groups)
@@ -90,22 +93,22 @@ class LiveEntry:
 
     registration: Registration
     health: Health | None = None
-    """None until the first health check has a result."""
+    """The result of the last health check; None until there is one."""
     health_detail: str = ""
     load_failure: str | None = None
     """Why the last `ReportLoad` failed; None if it succeeded or has not been called yet."""
     candidate: Candidate | None = None
-    """Its last report and the hand-outs since then; None unless it serves and answers `ReportLoad`."""
+    """The last load report and the hand-outs since; None unless the location serves and answers `ReportLoad`."""
     busy_candidate: Candidate | None = None
     """What rankings see of a location that is too busy to answer. It is used only if its service offers no other
     location. None: the location is not busy."""
     reports_no_load: bool = False
-    """It serves but does not report its load: `discover` can return it, a ranking cannot rank it."""
+    """Whether the location serves but reports no load: `discover` can return it, but no ranking can rank it."""
     reported_at: float | None = None
     hand_outs: HandOuts = NO_HAND_OUTS
-    """Those that its report does not include yet."""
-    handed_out_when_asked: int = 0
-    """How many hand-outs there were at the last `ReportLoad`; its answer may include those requests."""
+    """The hand-outs that the location's load report does not include yet."""
+    hand_outs_at_last_poll: int = 0
+    """The number of hand-outs at the last `ReportLoad` call; its answer may include those requests."""
 
     @property
     def is_offered(self) -> bool:
@@ -118,18 +121,18 @@ class LiveEntry:
         return self.is_offered or self.reports_no_load
 
     @property
-    def standing(self) -> Offering:
+    def status(self) -> OfferStatus:
         """Whether the balancer sends clients to the location; `reason` says why."""
         if self.is_usable:
-            return Offering.OFFERED
+            return OfferStatus.OFFERED
         awaits_load = self.health is Health.SERVING and self.candidate is None and self.load_failure is None
         if self.health is None or awaits_load:
-            return Offering.PENDING
-        return Offering.WITHHELD
+            return OfferStatus.PENDING
+        return OfferStatus.WITHHELD
 
     @property
     def reason(self) -> str:
-        """Why the location has its standing, for users."""
+        """Why the location has its status, for users."""
         if self.health is None:
             return "waiting for the first health check"
         if self.health is not Health.SERVING:
@@ -143,7 +146,7 @@ class LiveEntry:
         return "serving" if self.is_offered else "its request capacity is 0"
 
     def is_stale(self, max_age_s: float, *, now: float) -> bool:
-        """Whether its report is too old to count."""
+        """Return whether the location's load report is too old to count."""
         return self.reported_at is not None and now >= self.reported_at + max_age_s
 
     def with_health(self, health: Health, detail: str) -> LiveEntry:
@@ -157,20 +160,20 @@ class LiveEntry:
         busy = Candidate(location=self.registration.location, report=_FULL_REPORT) if health is Health.BUSY else None
         return LiveEntry(registration=self.registration, health=health, health_detail=detail, busy_candidate=busy)
 
-    def with_load_asked(self) -> LiveEntry:
+    def with_load_requested(self) -> LiveEntry:
         """Return the entry after `ReportLoad` was called."""
-        return replace(self, handed_out_when_asked=self.candidate.handed_out if self.candidate else 0)
+        return replace(self, hand_outs_at_last_poll=self.candidate.handed_out if self.candidate else 0)
 
     def with_report(self, report: LoadReport, *, now: float) -> LiveEntry:
         """Return the entry after a load report; with the same candidate object if the report has not changed."""
         if self.health is not Health.SERVING:
             return self
-        candidate, on_their_way, asked = self.candidate, self.hand_outs, self.handed_out_when_asked
+        candidate, on_their_way, asked = self.candidate, self.hand_outs, self.hand_outs_at_last_poll
         if candidate is None:
             candidate = Candidate(location=self.registration.location, report=report)
         elif candidate.report != report:
-            arrived = self._arrived(candidate.report, report)
-            on_their_way, asked = on_their_way.without_oldest(arrived), max(asked - arrived, 0)
+            arrived = self._count_arrived_hand_outs(candidate.report, report)
+            on_their_way, asked = on_their_way.drop_oldest(arrived), max(asked - arrived, 0)
             candidate = Candidate(
                 location=candidate.location,
                 report=report,
@@ -185,17 +188,17 @@ class LiveEntry:
             candidate=candidate,
             reported_at=now,
             hand_outs=on_their_way,
-            handed_out_when_asked=asked,
+            hand_outs_at_last_poll=asked,
         )
 
-    def _arrived(self, before: LoadReport, after: LoadReport) -> int:
+    def _count_arrived_hand_outs(self, before: LoadReport, after: LoadReport) -> int:
         """Return how many hand-outs, counted from the oldest, the later report includes."""
         if before.started_requests is not None and after.started_requests is not None:
             return max(after.started_requests - before.started_requests, 0)
         # Any change may mean that they arrived, but the answer cannot include hand-outs after the question.
-        return self.handed_out_when_asked
+        return self.hand_outs_at_last_poll
 
-    def as_of(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> OrderChange:
+    def build_order_change(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> OrderChange:
         """Return the candidate that a ranking judges now, and until when it stays valid.
 
         Args:
@@ -230,7 +233,7 @@ class LiveEntry:
             load_failure=reason,
             reports_no_load=is_refusal,
             hand_outs=NO_HAND_OUTS,
-            handed_out_when_asked=0,
+            hand_outs_at_last_poll=0,
         )
 
     def with_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> LiveEntry:
@@ -241,7 +244,7 @@ class LiveEntry:
             lifetime_s: Hand-outs older than this are dropped: their clients never came.
             now: Seconds of the monotonic clock.
         """
-        hand_outs = self.hand_outs.with_more(times, lifetime_s=lifetime_s, now=now)
+        hand_outs = self.hand_outs.with_added(times, lifetime_s=lifetime_s, now=now)
         lapsed = self.hand_outs.total + times - hand_outs.total
         candidate, busy_candidate = self.candidate, self.busy_candidate
         if candidate is not None:
@@ -259,7 +262,7 @@ class LiveEntry:
             reported_at=self.reported_at,
             hand_outs=hand_outs,
             # Expired hand-outs must not be subtracted twice.
-            handed_out_when_asked=max(self.handed_out_when_asked - lapsed, 0),
+            hand_outs_at_last_poll=max(self.hand_outs_at_last_poll - lapsed, 0),
         )
 
 
@@ -270,73 +273,76 @@ class ServiceLocations:
     A changed copy shares all unchanged shards with the original.
     """
 
-    shards: tuple[Mapping[Location, LiveEntry], ...] = ({},) * _SHARDS
-    """The hash of a location selects its shard."""
-    memory: OrderMemory = field(default=OrderMemory(), compare=False)
+    shards: tuple[Mapping[Location, LiveEntry], ...] = ({},) * _SHARD_COUNT
+    """The entries, split into shards. The hash of a location selects its shard."""
+    order_cache: OrderCache = field(default=OrderCache(), compare=False)
 
     def __iter__(self) -> Iterator[Location]:
         return chain.from_iterable(self.shards)
 
     def __getitem__(self, location: Location) -> LiveEntry:
-        return self.shards[hash(location) % _SHARDS][location]
+        return self.shards[hash(location) % _SHARD_COUNT][location]
 
     def get(self, location: Location) -> LiveEntry | None:
         """Return the entry of the location, or None."""
-        return self.shards[hash(location) % _SHARDS].get(location)
+        return self.shards[hash(location) % _SHARD_COUNT].get(location)
 
-    def entries(self) -> Iterator[LiveEntry]:
+    def iter_entries(self) -> Iterator[LiveEntry]:
         """Yield every entry."""
         return chain.from_iterable(shard.values() for shard in self.shards)
 
     def with_entries(
-        self, entries: Iterable[LiveEntry], *, reranked: Collection[Location], memory: OrderMemory | None = None
+        self, entries: Iterable[LiveEntry], *, reranked: Collection[Location], order_cache: OrderCache | None = None
     ) -> ServiceLocations:
         """Return the same locations with new entries for some of them.
 
         Args:
             entries: The new entries.
             reranked: Locations whose place in a ranking may have changed.
-            memory: Replaces the present memory; None keeps it.
+            order_cache: Replaces the current order cache; None keeps it.
         """
         changed: dict[int, dict[Location, LiveEntry]] = {}
         for entry in entries:
             location = entry.registration.location
-            _writable(changed, self.shards, location)[location] = entry
+            _copy_shard_on_write(changed, self.shards, location)[location] = entry
         return ServiceLocations(
-            shards=_with(self.shards, changed), memory=(memory or self.memory).with_outdated(reranked)
+            shards=_replace_shards(self.shards, changed),
+            order_cache=(order_cache or self.order_cache).with_outdated(reranked),
         )
 
-    def without(self, locations: Collection[Location]) -> ServiceLocations:
-        """Return the locations without these, all of which must be present."""
+    def remove_locations(self, locations: Collection[Location]) -> ServiceLocations:
+        """Return a copy without these locations, all of which must be in it."""
         changed: dict[int, dict[Location, LiveEntry]] = {}
         for location in locations:
-            del _writable(changed, self.shards, location)[location]
-        return ServiceLocations(shards=_with(self.shards, changed), memory=self.memory.with_outdated(locations))
+            del _copy_shard_on_write(changed, self.shards, location)[location]
+        return ServiceLocations(
+            shards=_replace_shards(self.shards, changed), order_cache=self.order_cache.with_outdated(locations)
+        )
 
-    def with_exactly(self, entries: Mapping[Location, LiveEntry]) -> ServiceLocations:
+    def with_all_entries_replaced(self, entries: Mapping[Location, LiveEntry]) -> ServiceLocations:
         """Return a copy with exactly these entries, or this object if nothing has changed."""
         changed = [each for each in {*self, *entries} if self.get(each) is not entries.get(each)]
         if not changed:
             return self
-        shards: list[dict[Location, LiveEntry]] = [{} for _ in range(_SHARDS)]
+        shards: list[dict[Location, LiveEntry]] = [{} for _ in range(_SHARD_COUNT)]
         for location, entry in entries.items():
-            shards[hash(location) % _SHARDS][location] = entry
-        return ServiceLocations(shards=tuple(shards), memory=self.memory.with_outdated(changed))
+            shards[hash(location) % _SHARD_COUNT][location] = entry
+        return ServiceLocations(shards=tuple(shards), order_cache=self.order_cache.with_outdated(changed))
 
 
 _Shards = tuple[Mapping[Location, LiveEntry], ...]
 
 
-def _writable(
+def _copy_shard_on_write(
     changed: dict[int, dict[Location, LiveEntry]], shards: _Shards, location: Location
 ) -> dict[Location, LiveEntry]:
-    index = hash(location) % _SHARDS
+    index = hash(location) % _SHARD_COUNT
     if index not in changed:
         changed[index] = dict(shards[index])
     return changed[index]
 
 
-def _with(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveEntry]]) -> _Shards:
+def _replace_shards(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveEntry]]) -> _Shards:
     result = list(shards)
     for index, shard in changed.items():
         result[index] = shard
@@ -351,24 +357,24 @@ class LiveView:
     """All registered locations by (scope, service name). Treat the mapping as read-only."""
 
     hand_out_lifetime_s: float = 1.0
-    """Hand-outs stop counting as requests this long after the last one: their clients would have come by now."""
+    """The seconds after the last hand-out at which hand-outs stop counting: their clients would have come by then."""
     load_report_max_age_s: float = 60.0
-    """A report older than this does not count: the load of the location is then unknown."""
+    """The age in seconds at which a report stops counting: the load of the location is then unknown."""
     services: Mapping[tuple[str, str], ServiceLocations] = field(default_factory=dict)
 
-    def entries(self) -> Iterator[LiveEntry]:
+    def iter_entries(self) -> Iterator[LiveEntry]:
         """Yield every entry, service by service."""
         for service in self.services.values():
-            yield from service.entries()
+            yield from service.iter_entries()
 
-    def entry(self, registration: Registration) -> LiveEntry | None:
+    def find_entry(self, registration: Registration) -> LiveEntry | None:
         """Return the entry of exactly this incarnation, or None if there is none."""
-        entry = self.services.get(service_of(registration.location), _NO_LOCATIONS).get(registration.location)
+        entry = self.services.get(get_service_key(registration.location), _NO_LOCATIONS).get(registration.location)
         return entry if entry is not None and entry.registration == registration else None
 
-    def registration_at(self, location: Location) -> Registration | None:
+    def find_registration(self, location: Location) -> Registration | None:
         """Return the registration of exactly this location, or None if there is none."""
-        entry = self.services.get(service_of(location), _NO_LOCATIONS).get(location)
+        entry = self.services.get(get_service_key(location), _NO_LOCATIONS).get(location)
         return None if entry is None else entry.registration
 
 
@@ -386,8 +392,8 @@ class LocationsChanged:
 class LocationsUpdated:
     """The registry has added or replaced some locations and removed others."""
 
-    added: tuple[Registration, ...] = ()
-    removed: tuple[Location, ...] = ()
+    added_registrations: tuple[Registration, ...] = ()
+    removed_locations: tuple[Location, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -398,11 +404,11 @@ class HealthChanged:
     health: Health
     detail: str
     is_unknown: bool = False
-    """The server answers, but does not report its health."""
+    """Whether the server answers, but does not report its health."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadAsked:
+class LoadRequested:
     """`ReportLoad` is being called. Its answer cannot include hand-outs from now on."""
 
     registration: Registration
@@ -417,47 +423,47 @@ class LoadReported:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadFailed:
+class LoadRequestFailed:
     """`ReportLoad` failed or was not answered in time."""
 
     registration: Registration
     reason: str
     is_busy: bool = False
-    """The server is alive, but too busy to answer."""
+    """Whether the server is alive, but too busy to answer."""
     is_refusal: bool = False
-    """The server is alive, but does not report its load."""
+    """Whether the server is alive, but does not report its load."""
 
 
-Event = LocationsChanged | LocationsUpdated | HealthChanged | LoadAsked | LoadReported | LoadFailed
+Event = LocationsChanged | LocationsUpdated | HealthChanged | LoadRequested | LoadReported | LoadRequestFailed
 
 
 # Effects
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Connect:
+class ConnectLocation:
     """Start watching the location's health."""
 
     registration: Registration
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Disconnect:
+class DisconnectLocation:
     """Stop watching this incarnation of the location and drop its connection."""
 
     registration: Registration
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StartAskingLoad:
-    """Start following the location's load."""
+class StartLoadMonitoring:
+    """Start monitoring the location's load."""
 
     registration: Registration
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StopAskingLoad:
-    """Stop following the location's load until it serves again."""
+class StopLoadMonitoring:
+    """Stop monitoring the location's load until it serves again."""
 
     registration: Registration
 
@@ -477,16 +483,18 @@ class LocationWithheld:
     reason: str
 
 
-Effect = Connect | Disconnect | StartAskingLoad | StopAskingLoad | LocationOffered | LocationWithheld
+Effect = (
+    ConnectLocation | DisconnectLocation | StartLoadMonitoring | StopLoadMonitoring | LocationOffered | LocationWithheld
+)
 
 
 def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple[Effect, ...]]:
     """Return the view after the event, and the effects to perform in this order."""
     if isinstance(event, LocationsChanged):
-        return _replace_all(view, event)
+        return _replace_all_locations(view, event)
     if isinstance(event, LocationsUpdated):
-        return _update(view, event)
-    before = view.entry(event.registration)
+        return _update_locations(view, event)
+    before = view.find_entry(event.registration)
     if before is None:
         return view, ()
     match event:
@@ -495,20 +503,20 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
             # supervisor does that only while it serves. A static registration proves nothing.
             serves = event.is_unknown and not event.registration.is_static
             after = before.with_health(Health.SERVING if serves else event.health, event.detail)
-        case LoadAsked():
-            after = before.with_load_asked()
+        case LoadRequested():
+            after = before.with_load_requested()
         case LoadReported():
             after = before.with_report(event.report, now=now)
-        case LoadFailed():
+        case LoadRequestFailed():
             after = before.with_load_failure(event.reason, is_busy=event.is_busy, is_refusal=event.is_refusal)
         case _:
             assert_never(event)
     # Most reports repeat the last one. They do not change the order, unless the last one was already too old.
     is_renewal = before.candidate is after.candidate and not before.is_stale(view.load_report_max_age_s, now=now)
     location = event.registration.location
-    key = service_of(location)
+    key = get_service_key(location)
     service = view.services[key].with_entries((after,), reranked=() if is_renewal else (location,))
-    return _with_service(view, key, service), _effects_of(before, after)
+    return _with_service(view, key, service), _list_transition_effects(before, after)
 
 
 def discover(
@@ -522,35 +530,39 @@ def discover(
     """Return the usable locations of exactly this scope and service, in random order; busy ones if there are no others.
 
     Args:
-        view: The present view.
+        view: The current view.
         scope: Partition of the registry.
         service_name: Name of the service.
         max_count: Maximum number of locations; 0 means all.
         shuffle: Shuffles a list in place.
     """
-    locations = [each.registration.location for each in usable_entries(view, scope=scope, service_name=service_name)]
+    locations = [
+        each.registration.location for each in list_usable_entries(view, scope=scope, service_name=service_name)
+    ]
     shuffle(locations)
     return tuple(locations[: max_count or None])
 
 
-def usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[LiveEntry]:
+def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[LiveEntry]:
     """Return the locations to which clients may be sent, in no particular order; busy ones if there are no others."""
-    entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).entries())
+    entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).iter_entries())
     usable = [each for each in entries if each.is_usable]
     return usable or [each for each in entries if each.busy_candidate is not None]
 
 
 def is_last_usable(view: LiveView, registration: Registration) -> bool:
     """Return whether clients are sent to this location, and its service has no other one for them."""
-    entry = view.entry(registration)
+    entry = view.find_entry(registration)
     if entry is None or not entry.is_usable:
         return False
-    others = (each for each in view.services[service_of(registration.location)].entries() if each is not entry)
+    others = (
+        each for each in view.services[get_service_key(registration.location)].iter_entries() if each is not entry
+    )
     return not any(each.is_usable for each in others)
 
 
-def reachable_alike(entries: Sequence[LiveEntry]) -> Sequence[LiveEntry]:
-    """Return the entries without those that are reached otherwise than most: some by TLS, and others by plain text.
+def select_majority_transport(entries: Sequence[LiveEntry]) -> Sequence[LiveEntry]:
+    """Return the entries that use the same transport as the majority: TLS or plain text.
 
     A client of xDS has one kind of connection for a service. While a service changes its kind, the others have to wait.
     """
@@ -571,7 +583,7 @@ def discover_top(
     ranking: Ranking,
     now: float,
     shares: Mapping[Location, float] = _NO_SHARES,
-    drawn: Location | None = None,
+    drawn_location: Location | None = None,
 ) -> tuple[tuple[Location, ...], LiveView]:
     """Return the best offered locations of exactly this scope and service, and the view with these hand-outs.
 
@@ -581,134 +593,143 @@ def discover_top(
     ask at the same moment are sent to different locations.
 
     Args:
-        view: The present view.
+        view: The current view.
         scope: Partition of the registry.
         service_name: Name of the service.
         max_count: Maximum number of locations; 0 means all.
         ranking: Defines "best".
         now: Seconds of the monotonic clock.
         shares: The locations that get a fixed share of the calls, whatever their load. They come last.
-        drawn: The one of them that gets this call.
+        drawn_location: The one of them that gets this call.
     """
     service = view.services.get((scope, service_name))
     if service is None:
         return (), view
-    memory = service.memory
-    look = partial(_candidate_now, view, service, now=now)
+    memory = service.order_cache
+    find_change = partial(_build_order_change, view, service, now=now)
     count = max_count and max_count + len(shares)
     # For all locations, sorting is faster: the kept order would have to move every one of them afterwards.
     if max_count and isinstance(ranking, KeyedRanking):
-        memory, order = memory.refreshed(ranking, service, look, now=now)
-        best: Sequence[Candidate] = order.best(count, now=now)
+        memory, order = memory.refresh_order(ranking, service, find_change, now=now)
+        best: Sequence[Candidate] = order.list_best(count, now=now)
     else:
-        candidates = [change.candidate for change in map(look, service) if change.candidate is not None]
+        candidates = [change.candidate for change in map(find_change, service) if change.candidate is not None]
         best = ranking.rank(candidates, now=now)[: count or None]
-    if not best and (busy := _busy_candidates(service)):
+    if not best and (busy := _list_busy_candidates(service)):
         best = ranking.rank(busy, now=now)[: count or None]
     found = tuple(each.location for each in best)
     if shares:
-        found = tuple(sorted(found, key=lambda each: (each != drawn, -shares.get(each, math.inf)))[: max_count or None])
+        found = tuple(
+            sorted(found, key=lambda each: (each != drawn_location, -shares.get(each, math.inf)))[: max_count or None]
+        )
     return found, _with_hand_outs(view, (scope, service_name), service, found, now=now, memory=memory)
 
 
-def handed_out_elsewhere(view: LiveView, locations: Sequence[Location], *, now: float) -> LiveView:
+def record_remote_hand_outs(view: LiveView, locations: Sequence[Location], *, now: float) -> LiveView:
     """Return the view after another balancer process handed out these locations.
 
     Args:
-        view: The present view.
+        view: The current view.
         locations: All of one scope and service, each as often as it was handed out. Locations that are not offered here
             are ignored.
         now: Seconds of the monotonic clock.
     """
     if not locations:
         return view
-    key = service_of(locations[0])
+    key = get_service_key(locations[0])
     service = view.services.get(key, _NO_LOCATIONS)
     known = ((location, service.get(location)) for location in locations)
     offered = tuple(location for location, entry in known if entry is not None and entry.is_offered)
     return _with_hand_outs(view, key, service, offered, now=now) if offered else view
 
 
-def _busy_candidates(service: ServiceLocations) -> list[Candidate]:
+def _list_busy_candidates(service: ServiceLocations) -> list[Candidate]:
     """Return the locations that are too busy to report their load, with their last reports."""
-    return [entry.busy_candidate for entry in service.entries() if entry.busy_candidate is not None]
+    return [entry.busy_candidate for entry in service.iter_entries() if entry.busy_candidate is not None]
 
 
-def _candidate_now(view: LiveView, service: ServiceLocations, location: Location, *, now: float) -> OrderChange:
+def _build_order_change(view: LiveView, service: ServiceLocations, location: Location, *, now: float) -> OrderChange:
     """Return the candidate that a ranking judges now, and until when it stays valid."""
     entry = service.get(location)
     if entry is None:
         return OrderChange(location, None)
-    return entry.as_of(now, hand_out_lifetime_s=view.hand_out_lifetime_s, report_max_age_s=view.load_report_max_age_s)
+    return entry.build_order_change(
+        now, hand_out_lifetime_s=view.hand_out_lifetime_s, report_max_age_s=view.load_report_max_age_s
+    )
 
 
-def _replace_all(view: LiveView, event: LocationsChanged) -> tuple[LiveView, tuple[Effect, ...]]:
+def _replace_all_locations(view: LiveView, event: LocationsChanged) -> tuple[LiveView, tuple[Effect, ...]]:
     wanted: dict[Location, Registration] = {}
     for registration in sorted(event.registrations, key=lambda each: each.incarnation):
         wanted[registration.location] = registration
     effects: list[Effect] = []
-    for entry in view.entries():
+    for entry in view.iter_entries():
         successor = wanted.get(entry.registration.location)
         if successor != entry.registration:
-            effects += _drop_effects(entry, successor)
+            effects += _list_removal_effects(entry, successor)
     entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
     for location, registration in wanted.items():
-        known = view.entry(registration)
+        known = view.find_entry(registration)
         if known is None:
-            effects.append(Connect(registration=registration))
-        entries.setdefault(service_of(location), {})[location] = known or LiveEntry(registration=registration)
+            effects.append(ConnectLocation(registration=registration))
+        entries.setdefault(get_service_key(location), {})[location] = known or LiveEntry(registration=registration)
     services = {
-        key: view.services.get(key, _NO_LOCATIONS).with_exactly(wanted_here) for key, wanted_here in entries.items()
+        key: view.services.get(key, _NO_LOCATIONS).with_all_entries_replaced(wanted_here)
+        for key, wanted_here in entries.items()
     }
     return replace(view, services=services), tuple(effects)
 
 
-def _update(view: LiveView, event: LocationsUpdated) -> tuple[LiveView, tuple[Effect, ...]]:
+def _update_locations(view: LiveView, event: LocationsUpdated) -> tuple[LiveView, tuple[Effect, ...]]:
     effects: list[Effect] = []
     services = dict(view.services)
-    for key, locations in _grouped_by_service(event.removed).items():
+    for key, locations in _group_by_service(event.removed_locations).items():
         service = services.get(key, _NO_LOCATIONS)
         gone = [entry for location in locations if (entry := service.get(location)) is not None]
-        effects += [effect for entry in gone for effect in _drop_effects(entry, None)]
-        services[key] = service.without([entry.registration.location for entry in gone])
-    new = {added.location: added for added in event.added if view.registration_at(added.location) != added}
-    for key, locations in _grouped_by_service(new).items():
+        effects += [effect for entry in gone for effect in _list_removal_effects(entry, None)]
+        services[key] = service.remove_locations([entry.registration.location for entry in gone])
+    new = {
+        added.location: added for added in event.added_registrations if view.find_registration(added.location) != added
+    }
+    for key, locations in _group_by_service(new).items():
         service = services.get(key, _NO_LOCATIONS)
         replaced = [entry for location in locations if (entry := service.get(location)) is not None]
-        effects += [effect for entry in replaced for effect in _drop_effects(entry, new[entry.registration.location])]
-        effects += [Connect(registration=new[location]) for location in locations]
+        effects += [
+            effect for entry in replaced for effect in _list_removal_effects(entry, new[entry.registration.location])
+        ]
+        effects += [ConnectLocation(registration=new[location]) for location in locations]
         entries = [LiveEntry(registration=new[location]) for location in locations]
         services[key] = service.with_entries(entries, reranked=locations)
     kept = {key: service for key, service in services.items() if any(service)}
     return replace(view, services=kept), tuple(effects)
 
 
-def _grouped_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], list[Location]]:
+def _group_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], list[Location]]:
     found: dict[tuple[str, str], list[Location]] = {}
     for location in locations:
-        found.setdefault(service_of(location), []).append(location)
+        found.setdefault(get_service_key(location), []).append(location)
     return found
 
 
-def _drop_effects(entry: LiveEntry, successor: Registration | None) -> Iterator[Effect]:
+def _list_removal_effects(entry: LiveEntry, successor: Registration | None) -> Iterator[Effect]:
     registration = entry.registration
     if entry.is_usable:
         reason = "no longer registered" if successor is None else "replaced by a newer incarnation"
         yield LocationWithheld(registration=registration, reason=reason)
-    yield Disconnect(registration=registration)
+    yield DisconnectLocation(registration=registration)
 
 
-def _effects_of(before: LiveEntry, after: LiveEntry) -> tuple[Effect, ...]:
+def _list_transition_effects(before: LiveEntry, after: LiveEntry) -> tuple[Effect, ...]:
     registration = after.registration
     effects: list[Effect] = []
     was_serving, serves = before.health is Health.SERVING, after.health is Health.SERVING
     if was_serving and not serves:
-        effects.append(StopAskingLoad(registration=registration))
+        effects.append(StopLoadMonitoring(registration=registration))
     if serves and not was_serving:
-        effects.append(StartAskingLoad(registration=registration))
+        effects.append(StartLoadMonitoring(registration=registration))
     if after.is_usable and not before.is_usable:
         effects.append(LocationOffered(registration=registration))
-    if after.standing is Offering.WITHHELD and before.standing is not Offering.WITHHELD:
+    if after.status is OfferStatus.WITHHELD and before.status is not OfferStatus.WITHHELD:
         effects.append(LocationWithheld(registration=registration, reason=after.reason))
     return tuple(effects)
 
@@ -720,12 +741,12 @@ def _with_hand_outs(
     locations: Sequence[Location],
     *,
     now: float,
-    memory: OrderMemory | None = None,
+    memory: OrderCache | None = None,
 ) -> LiveView:
     lifetime_s = view.hand_out_lifetime_s
     times = dict.fromkeys(locations, 1) if len(locations) == 1 else Counter(locations)
     handed_out = [service[each].with_hand_outs(count, lifetime_s=lifetime_s, now=now) for each, count in times.items()]
-    return _with_service(view, key, service.with_entries(handed_out, reranked=times.keys(), memory=memory))
+    return _with_service(view, key, service.with_entries(handed_out, reranked=times.keys(), order_cache=memory))
 
 
 def _with_service(view: LiveView, key: tuple[str, str], service: ServiceLocations) -> LiveView:
@@ -737,6 +758,6 @@ def _with_service(view: LiveView, key: tuple[str, str], service: ServiceLocation
     )
 
 
-def service_of(location: Location) -> tuple[str, str]:
+def get_service_key(location: Location) -> tuple[str, str]:
     """Return the scope and the name of a location's service."""
     return location.scope, location.service_name

@@ -19,20 +19,20 @@ class LoadReport:
     known_load_rate: float | None = None
     """The worker's own figure, used instead of the statistics; None: the balancer computes one from them."""
     request_capacity: int
-    """Requests that the worker serves at the same time; 0: it takes none."""
+    """The number of requests that the worker can serve at the same time; 0: it accepts none."""
     current_requests: int
     server_utilization: float = 0.0
-    """Processor utilisation of the worker's machine, 0..1."""
+    """The CPU utilisation of the worker's machine, 0..1."""
     server_memory_usage_percent: float | None = None
     """Memory usage of the machine in per cent, 0..100; None: unknown."""
     started_requests: int | None = None
-    """Requests that the worker has begun since its start; None: it does not count them."""
+    """The number of requests that the worker has begun since its start; None: it does not count them."""
     reports_orca: bool = False
-    """The worker tells gRPC's own clients its load with each response."""
+    """Whether the worker sends its load to gRPC's own clients with each response (ORCA)."""
     failed_requests: int | None = None
-    """Requests since its start that have failed; None: it does not count them."""
+    """The number of requests that have failed since the worker's start; None: it does not count them."""
     answered_requests: int = 0
-    """Those that have got any other answer."""
+    """The number of requests that were answered without a failure."""
 
     def __post_init__(self) -> None:
         """Check the numbers."""
@@ -49,7 +49,7 @@ class LoadReport:
             raise ValueError(f"server_memory_usage_percent must be in 0..100, got {memory}")
 
 
-def load_report_from_wire(  # noqa: PLR0913 - the fields of the message
+def parse_load_report(  # noqa: PLR0913 - the fields of the message
     *,
     timestamp_ticks: int,
     known_load_rate: float,

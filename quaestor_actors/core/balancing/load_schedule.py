@@ -18,55 +18,57 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Generic, TypeVar
 
-DEMAND_S = 3.0
-"""Clients count as present until this long after their last request."""
+DEMAND_WINDOW_S = 3.0
+"""The seconds after a client's last request during which loads are kept fresh."""
 
 BUSY_CALLS_PER_S = 500
 IDLE_CALLS_PER_S = 200
-"""Limits for all calls together. With too many locations for these rates, the polling period grows. Urgent calls always
-have the higher limit."""
+"""The maximum calls per second to all locations together, while no client asks.
 
-CATCH_UP_S = 0.02
-"""Timers fire late, by a millisecond or more. Calls that were missed meanwhile are made up for, at most this far
-back."""
+With too many locations for these rates, the polling period grows. Urgent calls always have the higher limit.
+"""
+
+MAX_CATCH_UP_S = 0.02
+"""How far back missed calls are made up for. Timers fire late, by a millisecond or more."""
 
 BUSY_PERIOD_S = 0.1
 IDLE_PERIOD_S = 2.0
-"""The polling period of a location that cannot be watched, while clients ask and while they do not."""
+"""The polling period of a location that cannot be watched, while no client asks."""
 
 BUSY_SILENCE_S = 1.0
-"""A watched location that was silent for this long may hang, so the balancer asks it. This applies while clients
-ask."""
+"""The seconds of silence after which a watched location is polled while clients ask, because it may hang."""
 
 IDLE_SILENCE_S = 2.0
-"""The same while no client asks."""
+"""The seconds of silence after which a watched location is polled while no client asks."""
 
 BUSY_SILENT_CALLS_PER_S = 10
 IDLE_SILENT_CALLS_PER_S = 5
-"""Limits for calls to silent watched locations. Idle locations are silent, and asking a thousand of them every second
-would take a whole processor. Their repeated reports (every 30 s, see `load_reporting.proto`) show that they are alive,
-too."""
+"""The maximum calls per second to silent watched locations, while no client asks.
 
-FIRST_WORD_S = 1.0
-"""A location that neither refuses the watch nor sends a report is asked after this time."""
+Idle locations are silent, and polling a thousand of them every second would take a whole CPU. Their repeated reports
+(every 30 s, see `load_reporting.proto`) show that they are alive, too.
+"""
+
+FIRST_REPORT_TIMEOUT_S = 1.0
+"""The seconds after which a location is polled if it neither refuses the watch nor sends a report."""
 
 SUSPECT_CALLS_PER_S = 10
 """Limit for calls to watched locations that stay silent although a client was sent to them. There are few: those that
 hang, and those whose client never came."""
 
-HUNG_PAUSE_S = 0.02
-"""Pause before a hung location is asked again. It is short, so that a location that recovers is back at once."""
+HUNG_RETRY_DELAY_S = 0.02
+"""The delay before a hung location is polled again. It is short, so that one that recovers is back at once."""
 
-RETRY_PAUSES_S = (0.1, 1.0, 5.0)
-"""Pauses before the first, the second and every further new attempt to watch a location."""
+RETRY_DELAYS_S = (0.1, 1.0, 5.0)
+"""The delays before the first, the second and every further new attempt to watch a location."""
 
-CROWDED_PAUSE_S = 60.0
-"""The pause for a location that has too many watchers."""
+CROWDED_RETRY_DELAY_S = 60.0
+"""The delay before another attempt to watch a location that has too many watchers."""
 
 Key = TypeVar("Key", bound=Hashable)
 
 
-class WatchEnd(StrEnum):
+class WatchEndReason(StrEnum):
     """Why a watch ended."""
 
     UNKNOWN = "unknown"
@@ -79,7 +81,7 @@ class WatchEnd(StrEnum):
     """Any other reason."""
 
 
-class LoadAnswer(StrEnum):
+class LoadPollResult(StrEnum):
     """The result of a `ReportLoad` call."""
 
     REPORT = "report"
@@ -91,7 +93,7 @@ class LoadAnswer(StrEnum):
     """There is no connection, or no server at its other end."""
 
 
-_NO_LOAD = frozenset({LoadAnswer.REFUSAL, LoadAnswer.UNREACHABLE})
+_RESULTS_WITHOUT_LOAD = frozenset({LoadPollResult.REFUSAL, LoadPollResult.UNREACHABLE})
 
 
 # Effects
@@ -105,22 +107,22 @@ class WatchLoad(Generic[Key]):
 
 
 @dataclass(frozen=True, slots=True)
-class Ask(Generic[Key]):
+class PollLoad(Generic[Key]):
     """Call `ReportLoad`."""
 
     key: Key
 
 
 @dataclass(frozen=True, slots=True)
-class Fail(Generic[Key]):
-    """The load of the location is unknown for this reason."""
+class MarkLoadUnknown(Generic[Key]):
+    """Report that the load of the location is unknown, and why."""
 
     key: Key
     reason: str
     is_busy: bool = False
-    """The location is alive, but too busy to report its load."""
+    """Whether the location is alive, but too busy to report its load."""
     is_refusal: bool = False
-    """The location is alive, but does not report its load."""
+    """Whether the location is alive, but does not report its load."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,13 +132,13 @@ class WakeUp:
     at: float
 
 
-Effect = WatchLoad[Key] | Ask[Key] | Fail[Key] | WakeUp
+Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | WakeUp
 
 
-class _Queue(Generic[Key]):
+class _CallQueue(Generic[Key]):
     """Locations that wait for a call, with the times at which they joined; the first one has waited longest."""
 
-    __slots__ = ("busy_gap_s", "busy_s", "called_at", "idle_gap_s", "idle_s", "is_for_watching", "waiting")
+    __slots__ = ("busy_gap_s", "busy_s", "called_at", "enqueued_at", "idle_gap_s", "idle_s", "is_for_watching")
 
     def __init__(
         self,
@@ -161,11 +163,11 @@ class _Queue(Generic[Key]):
         self.busy_gap_s = 1 / busy_calls_per_s
         self.idle_gap_s = 1 / idle_calls_per_s
         self.is_for_watching = is_for_watching
-        self.waiting: OrderedDict[Key, float] = OrderedDict()
+        self.enqueued_at: OrderedDict[Key, float] = OrderedDict()
         self.called_at = -math.inf
 
 
-class _State(StrEnum):
+class _LoadWatchState(StrEnum):
     """Whether a location is watched."""
 
     UNWATCHED = "unwatched"
@@ -177,15 +179,15 @@ class _State(StrEnum):
 
 
 @dataclass(slots=True)
-class _Location(Generic[Key]):
+class _ScheduledLocation(Generic[Key]):
     """One location. It waits in at most one queue for `ReportLoad` and in one for `WatchLoad`."""
 
-    state: _State = _State.UNWATCHED
-    ask_queue: _Queue[Key] | None = None
-    watch_queue: _Queue[Key] | None = None
-    asked_at: float | None = None
+    state: _LoadWatchState = _LoadWatchState.UNWATCHED
+    poll_queue: _CallQueue[Key] | None = None
+    watch_queue: _CallQueue[Key] | None = None
+    poll_started_at: float | None = None
     """When the open `ReportLoad` call began; None if there is none."""
-    heard_at: float = 0.0
+    last_report_at: float = 0.0
     """When the watch last delivered a report."""
     watched_at: float = 0.0
     """When `WatchLoad` was last called."""
@@ -201,102 +203,109 @@ class LoadSchedule(Generic[Key]):
 
     def __init__(self) -> None:
         """Start without locations and without demand."""
-        self._locations: dict[Key, _Location[Key]] = {}
-        self._new = _Queue[Key](0.0, is_for_watching=True)
-        self._opening = _Queue[Key](FIRST_WORD_S)
-        self._at_once = _Queue[Key](0.0)
-        self._routine = _Queue[Key](BUSY_PERIOD_S, idle_s=IDLE_PERIOD_S)
-        self._silent = _Queue[Key](
+        self._locations: dict[Key, _ScheduledLocation[Key]] = {}
+        self._new_queue = _CallQueue[Key](0.0, is_for_watching=True)
+        self._opening_queue = _CallQueue[Key](FIRST_REPORT_TIMEOUT_S)
+        self._immediate_queue = _CallQueue[Key](0.0)
+        self._routine_queue = _CallQueue[Key](BUSY_PERIOD_S, idle_s=IDLE_PERIOD_S)
+        self._silent_queue = _CallQueue[Key](
             BUSY_SILENCE_S,
             idle_s=IDLE_SILENCE_S,
             busy_calls_per_s=BUSY_SILENT_CALLS_PER_S,
             idle_calls_per_s=IDLE_SILENT_CALLS_PER_S,
         )
-        self._suspect = _Queue[Key](
+        self._suspect_queue = _CallQueue[Key](
             BUSY_SILENCE_S, busy_calls_per_s=SUSPECT_CALLS_PER_S, idle_calls_per_s=SUSPECT_CALLS_PER_S
         )
-        self._hung = _Queue[Key](HUNG_PAUSE_S)
-        self._retries = tuple(_Queue[Key](pause_s, is_for_watching=True) for pause_s in RETRY_PAUSES_S)
-        self._crowded = _Queue[Key](CROWDED_PAUSE_S, is_for_watching=True)
-        watched = (self._suspect, self._silent)
-        unwatched = (self._new, self._at_once, self._opening, self._routine, self._hung, self._crowded)
-        # The queue whose last turn is longest ago comes first.
-        self._queues = [*unwatched, *watched, *self._retries]
+        self._hung_queue = _CallQueue[Key](HUNG_RETRY_DELAY_S)
+        self._retry_queues = tuple(_CallQueue[Key](delay_s, is_for_watching=True) for delay_s in RETRY_DELAYS_S)
+        self._crowded_queue = _CallQueue[Key](CROWDED_RETRY_DELAY_S, is_for_watching=True)
+        watched = (self._suspect_queue, self._silent_queue)
+        unwatched = (
+            self._new_queue,
+            self._immediate_queue,
+            self._opening_queue,
+            self._routine_queue,
+            self._hung_queue,
+            self._crowded_queue,
+        )
+        # The queue that was served longest ago comes first.
+        self._queues = [*unwatched, *watched, *self._retry_queues]
         self._demand_until = -math.inf
-        self._called_at = -math.inf
+        self._last_call_at = -math.inf
         self._wake_at: float | None = None
 
     def start(self, key: Key, *, is_watchable: bool = True, now: float) -> list[Effect[Key]]:
-        """Follow a location that has begun to serve; anything known of it before is dropped."""
-        self.stop(key)
-        location = self._locations[key] = _Location[Key]()
+        """Start monitoring a location that has begun to serve; its earlier state is dropped."""
+        self.stop_monitoring(key)
+        location = self._locations[key] = _ScheduledLocation[Key]()
         if is_watchable:
-            self._enqueue_watch(key, location, self._new, now=now)
+            self._enqueue_watch(key, location, self._new_queue, now=now)
         else:
-            self._enqueue_question(key, location, self._at_once, now=now)
-        return self._make_calls(now)
+            self._enqueue_poll(key, location, self._immediate_queue, now=now)
+        return self._schedule_due_calls(now)
 
-    def stop(self, key: Key) -> None:
-        """Stop following a location. The caller cancels its open calls."""
+    def stop_monitoring(self, key: Key) -> None:
+        """Stop monitoring a location. The caller cancels its open calls."""
         location = self._locations.pop(key, None)
         if location is not None:
-            _remove(key, location.ask_queue)
-            _remove(key, location.watch_queue)
+            _remove_from_queue(key, location.poll_queue)
+            _remove_from_queue(key, location.watch_queue)
 
-    def demand(self, *, now: float) -> list[Effect[Key]]:
-        """A client has asked for the best locations, so their loads must be fresh from now on."""
+    def record_demand(self, *, now: float) -> list[Effect[Key]]:
+        """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
         was_busy = now < self._demand_until
-        self._demand_until = now + DEMAND_S
-        return [] if was_busy else self._make_calls(now)
+        self._demand_until = now + DEMAND_WINDOW_S
+        return [] if was_busy else self._schedule_due_calls(now)
 
     def wake(self, *, now: float) -> list[Effect[Key]]:
-        """The time of the last `WakeUp` has come."""
+        """Return the calls that are due, when the time of the last `WakeUp` has come."""
         planned, self._wake_at = self._wake_at, None
-        return self._make_calls(now, late_s=0.0 if planned is None else min(now - planned, CATCH_UP_S))
+        return self._schedule_due_calls(now, late_s=0.0 if planned is None else min(now - planned, MAX_CATCH_UP_S))
 
-    def heard(self, key: Key, *, now: float) -> None:
-        """A watched location has reported its load. No call becomes due earlier by that, so there are no effects."""
+    def on_load_reported(self, key: Key, *, now: float) -> None:
+        """Record a load report of a watched location. No call becomes due earlier, so there are no effects."""
         location = self._locations.get(key)
         if location is None:
             return
-        location.state = _State.WATCHED
-        location.heard_at = now
-        if location.asked_at is None:
-            self._enqueue_question(key, location, self._silent, now=now)
+        location.state = _LoadWatchState.WATCHED
+        location.last_report_at = now
+        if location.poll_started_at is None:
+            self._enqueue_poll(key, location, self._silent_queue, now=now)
 
-    def handed_out(self, key: Key, *, now: float) -> None:
-        """A client was sent to the location, so it should report soon if it is watched. There are no effects."""
+    def on_hand_out(self, key: Key, *, now: float) -> None:
+        """Record that a client was sent to the location, which should report soon if it is watched."""
         location = self._locations.get(key)
-        if location is not None and location.ask_queue is self._silent:
-            self._enqueue_question(key, location, self._suspect, now=now)
+        if location is not None and location.poll_queue is self._silent_queue:
+            self._enqueue_poll(key, location, self._suspect_queue, now=now)
 
-    def watch_ended(self, key: Key, end: WatchEnd, *, reason: str, now: float) -> list[Effect[Key]]:
-        """The watch has ended or could not begin; `reason` is for users."""
+    def on_watch_ended(self, key: Key, end: WatchEndReason, *, reason: str, now: float) -> list[Effect[Key]]:
+        """Handle a watch that has ended or could not begin; `reason` is for users."""
         location = self._locations.get(key)
         if location is None:
             return []
-        location.state = _State.UNWATCHED
+        location.state = _LoadWatchState.UNWATCHED
         effects = list[Effect[Key]]()
         match end:
-            case WatchEnd.UNKNOWN:
-                self._ask_soon(key, location, now=now)
-            case WatchEnd.CROWDED:
-                self._enqueue_watch(key, location, self._crowded, now=now)
-                self._ask_soon(key, location, now=now)
-            case WatchEnd.BROKEN:
-                self._watch_later(key, location, now=now)
-                self._ask_soon(key, location, now=now)
-            case WatchEnd.UNMONITORED:
-                location.state = _State.UNMONITORED
-                self._watch_later(key, location, now=now)
-                self._enqueue_question(key, location, None, now=now)
-                effects.append(Fail(key, reason, is_refusal=True))
-        return effects + self._make_calls(now)
+            case WatchEndReason.UNKNOWN:
+                self._poll_soon(key, location, now=now)
+            case WatchEndReason.CROWDED:
+                self._enqueue_watch(key, location, self._crowded_queue, now=now)
+                self._poll_soon(key, location, now=now)
+            case WatchEndReason.BROKEN:
+                self._schedule_watch_retry(key, location, now=now)
+                self._poll_soon(key, location, now=now)
+            case WatchEndReason.UNMONITORED:
+                location.state = _LoadWatchState.UNMONITORED
+                self._schedule_watch_retry(key, location, now=now)
+                self._enqueue_poll(key, location, None, now=now)
+                effects.append(MarkLoadUnknown(key, reason, is_refusal=True))
+        return effects + self._schedule_due_calls(now)
 
-    def answered(
-        self, key: Key, answer: LoadAnswer, *, reason: str = "", is_busy: bool = False, now: float
+    def on_poll_ended(
+        self, key: Key, answer: LoadPollResult, *, reason: str = "", is_busy: bool = False, now: float
     ) -> list[Effect[Key]]:
-        """A `ReportLoad` call has ended.
+        """Handle the result of a `ReportLoad` call.
 
         Args:
             key: The location.
@@ -306,57 +315,63 @@ class LoadSchedule(Generic[Key]):
             now: The time.
         """
         location = self._locations.get(key)
-        if location is None or location.asked_at is None:
+        if location is None or location.poll_started_at is None:
             return []
         effects = list[Effect[Key]]()
-        is_silent = answer is LoadAnswer.TIMEOUT and not self._spoke_since(location, location.asked_at)
-        if is_silent or (answer in _NO_LOAD and location.state is not _State.WATCHED):
-            is_refusal = answer is LoadAnswer.REFUSAL and not is_busy
-            effects.append(Fail(key, reason, is_busy=is_busy, is_refusal=is_refusal))
-        location.asked_at = None
-        self._enqueue_question(key, location, self._queue_after(location, is_silent=is_silent), now=now)
-        return effects + self._make_calls(now)
+        is_silent = answer is LoadPollResult.TIMEOUT and not self._has_reported_since(
+            location, location.poll_started_at
+        )
+        if is_silent or (answer in _RESULTS_WITHOUT_LOAD and location.state is not _LoadWatchState.WATCHED):
+            is_refusal = answer is LoadPollResult.REFUSAL and not is_busy
+            effects.append(MarkLoadUnknown(key, reason, is_busy=is_busy, is_refusal=is_refusal))
+        location.poll_started_at = None
+        self._enqueue_poll(key, location, self._choose_next_queue(location, is_silent=is_silent), now=now)
+        return effects + self._schedule_due_calls(now)
 
     @staticmethod
-    def _spoke_since(location: _Location[Key], asked_at: float) -> bool:
+    def _has_reported_since(location: _ScheduledLocation[Key], poll_started_at: float) -> bool:
         """Whether a location that did not answer is alive nevertheless: its requests may delay the answer."""
-        return location.state is _State.WATCHED and location.heard_at >= asked_at
+        return location.state is _LoadWatchState.WATCHED and location.last_report_at >= poll_started_at
 
-    def _queue_after(self, location: _Location[Key], *, is_silent: bool) -> _Queue[Key] | None:
-        if location.state is _State.UNMONITORED:
+    def _choose_next_queue(self, location: _ScheduledLocation[Key], *, is_silent: bool) -> _CallQueue[Key] | None:
+        if location.state is _LoadWatchState.UNMONITORED:
             return None
         if is_silent:
-            return self._hung
-        return self._silent if location.state is _State.WATCHED else self._routine
+            return self._hung_queue
+        return self._silent_queue if location.state is _LoadWatchState.WATCHED else self._routine_queue
 
-    def _ask_soon(self, key: Key, location: _Location[Key], *, now: float) -> None:
-        if location.asked_at is None:
-            self._enqueue_question(key, location, self._at_once, now=now)
+    def _poll_soon(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
+        if location.poll_started_at is None:
+            self._enqueue_poll(key, location, self._immediate_queue, now=now)
 
-    def _watch_later(self, key: Key, location: _Location[Key], *, now: float) -> None:
-        """Schedule another attempt to watch the location. The pause grows with each failure in short succession."""
-        if now - location.watched_at > RETRY_PAUSES_S[-1]:
+    def _schedule_watch_retry(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
+        """Schedule another attempt to watch the location. The delay grows with each failure in short succession."""
+        if now - location.watched_at > RETRY_DELAYS_S[-1]:
             location.retries = 0
-        pause = min(location.retries, len(self._retries) - 1)
+        delay_index = min(location.retries, len(self._retry_queues) - 1)
         location.retries += 1
-        self._enqueue_watch(key, location, self._retries[pause], now=now)
+        self._enqueue_watch(key, location, self._retry_queues[delay_index], now=now)
 
-    def _enqueue_question(self, key: Key, location: _Location[Key], queue: _Queue[Key] | None, *, now: float) -> None:
-        if queue is location.ask_queue and queue is not None:
-            queue.waiting[key] = now
-            queue.waiting.move_to_end(key)
+    def _enqueue_poll(
+        self, key: Key, location: _ScheduledLocation[Key], queue: _CallQueue[Key] | None, *, now: float
+    ) -> None:
+        if queue is location.poll_queue and queue is not None:
+            queue.enqueued_at[key] = now
+            queue.enqueued_at.move_to_end(key)
             return
-        _remove(key, location.ask_queue)
-        location.ask_queue = queue
+        _remove_from_queue(key, location.poll_queue)
+        location.poll_queue = queue
         if queue is not None:
-            queue.waiting[key] = now
+            queue.enqueued_at[key] = now
 
-    def _enqueue_watch(self, key: Key, location: _Location[Key], queue: _Queue[Key], *, now: float) -> None:
-        _remove(key, location.watch_queue)
+    def _enqueue_watch(
+        self, key: Key, location: _ScheduledLocation[Key], queue: _CallQueue[Key], *, now: float
+    ) -> None:
+        _remove_from_queue(key, location.watch_queue)
         location.watch_queue = queue
-        queue.waiting[key] = now
+        queue.enqueued_at[key] = now
 
-    def _make_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
+    def _schedule_due_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
         """Return the calls that are due and within the limits, and the time of the next one.
 
         Args:
@@ -365,51 +380,52 @@ class LoadSchedule(Generic[Key]):
         """
         effects = list[Effect[Key]]()
         is_busy = now < self._demand_until
-        is_urgent = is_busy or bool(self._new.waiting) or bool(self._at_once.waiting)
+        is_urgent = is_busy or bool(self._new_queue.enqueued_at) or bool(self._immediate_queue.enqueued_at)
         gap_s = 1 / (BUSY_CALLS_PER_S if is_urgent else IDLE_CALLS_PER_S)
         at = now - late_s
-        while (at := max(at, self._called_at + gap_s)) <= now:
+        while (at := max(at, self._last_call_at + gap_s)) <= now:
             queue = next(
-                (each for each in self._queues if (due := _due_at(each, is_busy)) is not None and due <= now), None
+                (each for each in self._queues if (due := _compute_due_time(each, is_busy)) is not None and due <= now),
+                None,
             )
             if queue is None:
                 break
-            self._called_at = at
-            effects.append(self._call(queue, now=now))
-        dues = [due for due in (_due_at(each, is_busy) for each in self._queues) if due is not None]
+            self._last_call_at = at
+            effects.append(self._dequeue_call(queue, now=now))
+        dues = [due for due in (_compute_due_time(each, is_busy) for each in self._queues) if due is not None]
         if dues:
-            wake_at = max(min(dues), self._called_at + gap_s)
+            wake_at = max(min(dues), self._last_call_at + gap_s)
             if self._wake_at is None or wake_at < self._wake_at:
                 self._wake_at = wake_at
                 effects.append(WakeUp(wake_at))
         return effects
 
-    def _call(self, queue: _Queue[Key], *, now: float) -> Effect[Key]:
+    def _dequeue_call(self, queue: _CallQueue[Key], *, now: float) -> Effect[Key]:
         self._queues.remove(queue)
         self._queues.append(queue)
         queue.called_at = now
-        key, _ = queue.waiting.popitem(last=False)
+        key, _ = queue.enqueued_at.popitem(last=False)
         location = self._locations[key]
         if not queue.is_for_watching:
-            location.ask_queue = None
-            location.asked_at = now
-            return Ask(key)
+            location.poll_queue = None
+            location.poll_started_at = now
+            return PollLoad(key)
         location.watch_queue = None
         location.watched_at = now
-        location.state = _State.OPENING
-        if location.ask_queue is None and location.asked_at is None:
-            self._enqueue_question(key, location, self._opening, now=now)
+        location.state = _LoadWatchState.OPENING
+        if location.poll_queue is None and location.poll_started_at is None:
+            self._enqueue_poll(key, location, self._opening_queue, now=now)
         return WatchLoad(key)
 
 
-def _due_at(queue: _Queue[Key], is_busy: bool) -> float | None:  # noqa: FBT001 - called for each queue at each event
-    for since in queue.waiting.values():
+def _compute_due_time(queue: _CallQueue[Key], is_busy: bool) -> float | None:  # noqa: FBT001 - called for each queue at each event
+    for since in queue.enqueued_at.values():
         if is_busy:
             return max(since + queue.busy_s, queue.called_at + queue.busy_gap_s)
         return max(since + queue.idle_s, queue.called_at + queue.idle_gap_s)
     return None
 
 
-def _remove(key: Key, queue: _Queue[Key] | None) -> None:
+def _remove_from_queue(key: Key, queue: _CallQueue[Key] | None) -> None:
     if queue is not None:
-        del queue.waiting[key]
+        del queue.enqueued_at[key]

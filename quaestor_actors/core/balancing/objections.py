@@ -9,63 +9,65 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.core.balancing.ejection import Calls
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, reachable_alike, usable_entries
-from quaestor_actors.core.balancing.traffic import Traffic
+from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, list_usable_entries, select_majority_transport
+from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.offer_question import DEPARTED, CountedCalls, OfferQuestion, Place
+from quaestor_actors.core.offer_question import DEPARTED_MEMBERS_ADDRESS, CountedCalls, OfferQuestion, ServiceAddress
 
 IsPublished = Callable[[Registration], bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Protocols:
-    """What a balancer's servers for xDS and DNS have made of its view."""
+class ProtocolViews:
+    """What a balancer's xDS and DNS servers publish of its view."""
 
     is_in_xds: IsPublished | None = None
-    """Whether clients of xDS get a location. None: there is no xDS."""
+    """Tests whether xDS clients get a location. None: there is no xDS."""
     has_dns_address: IsPublished | None = None
-    """Whether the IP address of a location is known. None: there is no DNS."""
-    without_grpc: Container[Registration] = ()
-    """The servers of other protocols that serve."""
+    """Tests whether the IP address of a location is known. None: there is no DNS."""
+    non_grpc_servers: Container[Registration] = ()
+    """The serving servers that use a protocol other than gRPC."""
 
 
-def count_calls(view: LiveView, places: Sequence[Place], traffic: Traffic) -> tuple[CountedCalls, ...]:
-    """Return what a balancer has counted at each place."""
+def count_calls(view: LiveView, places: Sequence[ServiceAddress], traffic: TrafficTracker) -> tuple[CountedCalls, ...]:
+    """Return the calls that a balancer has counted for each pair of service and address."""
     known = {
         (name, each.registration.location.address): each.registration.location
         for name in {name for name, _ in places}
         if (service := view.services.get(("", name))) is not None
-        for each in service.entries()
+        for each in service.iter_entries()
     }
 
-    def count(name: str, address: str) -> CountedCalls:
+    def count_at_address(name: str, address: str) -> CountedCalls:
         if (location := known.get((name, address))) is None:
-            total = traffic.describe_departed(("", name)) if address == DEPARTED else Calls()
+            total = traffic.describe_departed(("", name)) if address == DEPARTED_MEMBERS_ADDRESS else CallCounts()
             return CountedCalls(service=name, address=address, total=(total.ended, total.failed))
-        errors = traffic.describe(location)
+        errors = traffic.describe_errors(location)
         return CountedCalls(
             service=name,
             address=address,
-            total=(errors.total.ended, errors.total.failed),
-            ejected_for=None if errors.ejection is None else (errors.ejection.own.ended, errors.ejection.own.failed),
+            total=(errors.total_calls.ended, errors.total_calls.failed),
+            ejected_for=None
+            if errors.ejection is None
+            else (errors.ejection.own_calls.ended, errors.ejection.own_calls.failed),
             is_from_server=traffic.counts_failures(location),
             has_affinity=traffic.has_affinity(("", name)),
         )
 
-    return tuple(count(*place) for place in places)
+    return tuple(count_at_address(*place) for place in places)
 
 
-def find_objection(view: LiveView, question: OfferQuestion, protocols: Protocols) -> str:
+def find_objection(view: LiveView, question: OfferQuestion, protocols: ProtocolViews) -> str:
     """Return what clients would lose if the replaced locations left now; empty: nothing."""
     service = view.services.get(("", question.service))
-    entries = {} if service is None else {each.registration.location.address: each for each in service.entries()}
-    usable = usable_entries(view, scope="", service_name=question.service)
+    entries = {} if service is None else {each.registration.location.address: each for each in service.iter_entries()}
+    usable = list_usable_entries(view, scope="", service_name=question.service)
     listed = {each.registration for each in usable}
-    alike = {each.registration for each in reachable_alike(usable)}
+    alike = {each.registration for each in select_majority_transport(usable)}
     is_in_xds, has_dns_address = protocols.is_in_xds, protocols.has_dns_address
 
-    def list_ways(entry: LiveEntry) -> Iterator[str]:
+    def list_discovery_methods(entry: LiveEntry) -> Iterator[str]:
         registration = entry.registration
         if registration in listed:
             yield "DiscoverServices"
@@ -74,21 +76,23 @@ def find_objection(view: LiveView, question: OfferQuestion, protocols: Protocols
         # While a service changes to or from TLS, xDS takes the new kind only when enough of the other kind have left.
         if is_in_xds and registration in listed and (registration not in alike or is_in_xds(registration)):
             yield "xDS"
-        is_for_dns = registration in listed or registration in protocols.without_grpc
+        is_for_dns = registration in listed or registration in protocols.non_grpc_servers
         if has_dns_address and is_for_dns and has_dns_address(registration):
             yield "DNS"
 
-    needed = [way for address in question.replaced if address in entries for way in list_ways(entries[address])]
+    needed = [
+        way for address in question.replaced if address in entries for way in list_discovery_methods(entries[address])
+    ]
     if not needed:
         return ""
     new = entries.get(question.address)
     if new is None:
         return f"does not know {question.service} at {question.address}"
-    current = list(list_ways(new))
+    current = list(list_discovery_methods(new))
     missing = [way for way in dict.fromkeys(needed) if way not in current]
     if not missing:
         return ""
     how = f" by {' and '.join(missing)}" if current else ""
-    lacks_address = current and set(missing) <= {"xDS", "DNS"}
-    why = "its IP address is not known" if lacks_address else new.reason
+    is_address_missing = current and set(missing) <= {"xDS", "DNS"}
+    why = "its IP address is not known" if is_address_missing else new.reason
     return f"does not offer {question.service} at {question.address}{how}: {why}"

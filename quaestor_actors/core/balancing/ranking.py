@@ -1,10 +1,10 @@
 """Rankings: which location is the best one now, for `DiscoverTopServices`.
 
 There are two kinds. A `Ranking` gets all candidates and sorts them, at each request. A `KeyedRanking` gives each
-candidate a key, and a `StandingOrder` keeps the candidates sorted from one request to the next. So a request takes
+candidate a key, and an `IncrementalOrder` keeps the candidates sorted from one request to the next. So a request takes
 microseconds, however many locations there are.
 
-`LeastLoaded` is the default. `Original` ranks like the C# original.
+`LeastLoaded` is the default. `OriginalRanking` ranks like the C# original.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ class Candidate:
 
     location: Location
     report: LoadReport
-    """Its last report."""
+    """The location's last load report."""
     is_stale: bool = False
-    """The report is too old: the location's load is unknown. Its capacity still counts."""
+    """Whether the report is too old, so that the location's load is unknown. Its capacity still counts."""
     handed_out: int = 0
-    """How often the location was handed out since; the report does not include those requests yet."""
+    """The number of hand-outs since the report, which does not include those requests yet."""
     last_handed_out_at: float | None = None
-    """Seconds of the caller's monotonic clock; None means never."""
+    """When the location was last handed out, in seconds of the caller's monotonic clock; None means never."""
 
     @property
     def requests(self) -> int:
@@ -141,11 +141,11 @@ class KeyedRanking(ABC):
             hosts[candidate.location.host_name.casefold()].count(candidate)
         loads = {name: host.load for name, host in hosts.items()}
 
-        def full_key(candidate: Candidate) -> tuple[Key, Location]:
+        def build_full_key(candidate: Candidate) -> tuple[Key, Location]:
             location = candidate.location
             return self.key(candidate, host_load=loads[location.host_name.casefold()], now=now), location
 
-        return sorted(usable, key=full_key)
+        return sorted(usable, key=build_full_key)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,17 +166,17 @@ class LeastLoaded(KeyedRanking):
 
     recently_used_timeout_s: float = 5.0
     seed: int = 0
-    """For rule 5: equal seeds give equal numbers; 0 turns the rule off."""
+    """The seed for rule 5: equal seeds give equal numbers; 0 turns the rule off."""
 
     def key(self, candidate: Candidate, *, host_load: float, now: float) -> Key:
         """Return the key of the rules above; see `KeyedRanking.key`."""
         location, load = candidate.location, candidate.load
-        standing = 1 if candidate.is_stale else 0 if load < 1.0 else 2
+        capacity_tier = 1 if candidate.is_stale else 0 if load < 1.0 else 2
         is_recent = candidate.was_used_within(self.recently_used_timeout_s, now=now)
         used_at = candidate.last_handed_out_at if is_recent else -math.inf
         host = location.host_name.casefold()
-        lot = _lot(self.seed, host, location.port) if self.seed else 0
-        return (standing, load, host_load, used_at, lot, host, location.port)
+        tie_breaker = _compute_tie_breaker(self.seed, host, location.port) if self.seed else 0
+        return (capacity_tier, load, host_load, used_at, tie_breaker, host, location.port)
 
     def key_changes_at(self, candidate: Candidate, *, now: float) -> float:
         """Return when the location stops being recently used; see `KeyedRanking.key_changes_at`."""
@@ -187,17 +187,17 @@ class LeastLoaded(KeyedRanking):
 
 
 @lru_cache(maxsize=1 << 14)
-def _lot(seed: int, host: str, port: int) -> int:
+def _compute_tie_breaker(seed: int, host: str, port: int) -> int:
     # Another seed flips the same bits of every checksum. Without the factor (Knuth's, odd and near 2 ** 32 / phi), one
     # of four neighbouring addresses would be first for half of the seeds.
     return crc32(f"{seed} {host} {port}".encode()) * 2654435761 % (1 << 32)
 
 
-_Order = tuple[bool, bool, float, float, str, int, Location]
+_OriginalSortKey = tuple[bool, bool, float, float, str, int, Location]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Original:
+class OriginalRanking:
     """Ranks like quaestor-mini-cluster 1.0.1, wherever its comparison is a total order.
 
     The rules, in this order:
@@ -223,9 +223,9 @@ class Original:
         usable = [candidate for candidate in candidates if candidate.report.request_capacity > 0]
         known = [candidate for candidate in usable if not candidate.is_stale]
         have_rates = all(candidate.report.known_load_rate is not None for candidate in known)
-        utilisations = _host_utilisations(known)
+        utilisations = _compute_host_utilisations(known)
 
-        def key(candidate: Candidate) -> _Order:
+        def build_sort_key(candidate: Candidate) -> _OriginalSortKey:
             location, report = candidate.location, candidate.report
             host = location.host_name.casefold()
             if candidate.is_stale:
@@ -238,10 +238,10 @@ class Original:
             # The location itself comes last, to decide between names that differ only in case.
             return (used, candidate.is_stale, *judgement, host, location.port, location)
 
-        return sorted(usable, key=key)
+        return sorted(usable, key=build_sort_key)
 
 
-def _host_utilisations(known: Sequence[Candidate]) -> dict[str, float]:
+def _compute_host_utilisations(known: Sequence[Candidate]) -> dict[str, float]:
     """Return the requests per capacity of each host, by its case-folded name."""
     requests: dict[str, int] = {}
     capacity: dict[str, int] = {}
@@ -253,38 +253,40 @@ def _host_utilisations(known: Sequence[Candidate]) -> dict[str, float]:
 
 
 class OrderChange(NamedTuple):
-    """The new state of one location in a `StandingOrder`."""
+    """The new state of one location in an `IncrementalOrder`."""
 
     location: Location
     candidate: Candidate | None
-    """None: the location is not a candidate any more."""
+    """The location's new candidate; None: it is not a candidate any more."""
     valid_until: float = math.inf
     """When the candidate changes by its age alone, and needs an update."""
 
 
 @dataclass(slots=True)
-class _Place:
+class _OrderEntry:
     candidate: Candidate
     key: Key
     """The key for a host load of 0: enough to compare candidates of the same host."""
     item_due_at: float
-    """When the place's item in the heap is due, or infinity if it has none. Most changes only postpone the time. Then
-    the old item stays in the heap and is due too early."""
+    """When this entry's item in the heap is due, or infinity if it has none.
+
+    Most changes only postpone the time. Then the old item stays in the heap and is due too early.
+    """
 
 
-class _Host(HostLoad):
+class _HostCandidates(HostLoad):
     """The sorted candidates of one host."""
 
-    __slots__ = ("head", "ordered")
+    __slots__ = ("head", "sorted_candidates")
 
     def __init__(self) -> None:
         super().__init__()
-        self.ordered: list[tuple[Key, Location]] = []
+        self.sorted_candidates: list[tuple[Key, Location]] = []
         self.head: tuple[Key, Location, str] | None = None
-        """The host's best candidate with its full key, as it is in `StandingOrder._heads`; None if it is not there."""
+        """The host's best candidate with its full key, as in `IncrementalOrder._heads`; None if it is not there."""
 
 
-class StandingOrder:
+class IncrementalOrder:
     """The candidates of one service, kept sorted by a `KeyedRanking` and updated in place.
 
     A request changes few locations, but the load of a host moves all its locations. So each host keeps its own
@@ -292,145 +294,145 @@ class StandingOrder:
     moves one host. After a method has raised, the order must not be used any more.
     """
 
-    __slots__ = ("_dues", "_dues_made", "_heads", "_hosts", "_places", "ranking", "version")
+    __slots__ = ("_due_heap", "_due_sequence", "_entries", "_heads", "_hosts", "ranking", "version")
 
     def __init__(self, ranking: KeyedRanking) -> None:
         """Start without candidates."""
         self.ranking = ranking
         self.version = 0
-        """How often `OrderMemory` has started to update the order."""
-        self._places: dict[Location, _Place] = {}
-        self._hosts: dict[str, _Host] = {}
+        """How often `OrderCache` has started to update the order."""
+        self._entries: dict[Location, _OrderEntry] = {}
+        self._hosts: dict[str, _HostCandidates] = {}
         self._heads: list[tuple[Key, Location, str]] = []
-        self._dues: list[tuple[float, int, Location]] = []
-        """A heap of the times at which locations need an update. Items whose place is gone or has another time are
+        self._due_heap: list[tuple[float, int, Location]] = []
+        """A heap of the times at which locations need an update. Items whose entry is gone or has another time are
         ignored. The number in the middle is unique, so that the heap never compares locations, which is slow."""
-        self._dues_made = 0
+        self._due_sequence = 0
 
-    def take_due(self, *, now: float) -> list[Location]:
+    def pop_due_locations(self, *, now: float) -> list[Location]:
         """Return the locations that need an update now. Each is returned once, until `update` gets it."""
         found: list[Location] = []
-        while self._dues and self._dues[0][0] <= now:
-            at, _, location = heappop(self._dues)
-            place = self._places.get(location)
+        while self._due_heap and self._due_heap[0][0] <= now:
+            at, _, location = heappop(self._due_heap)
+            place = self._entries.get(location)
             if place is not None and place.item_due_at == at:
                 place.item_due_at = math.inf
                 found.append(location)
         return found
 
-    def best(self, count: int, *, now: float) -> list[Candidate]:
+    def list_best(self, count: int, *, now: float) -> list[Candidate]:
         """Return the best candidates, best first; 0 means all. All due locations must have been updated."""
         if count == 1:
-            return [self._places[location].candidate for _, location, _ in self._heads[:1]]
+            return [self._entries[location].candidate for _, location, _ in self._heads[:1]]
         # A sorted list is a heap. The next candidate of a host replaces the one that was taken.
         heap, found = list(self._heads), list[Candidate]()
         taken = dict.fromkeys(self._hosts, 0)
         while heap and (count == 0 or len(found) < count):
             _, location, name = heap[0]
-            found.append(self._places[location].candidate)
+            found.append(self._entries[location].candidate)
             taken[name] += 1
             host = self._hosts[name]
-            if taken[name] == len(host.ordered):
+            if taken[name] == len(host.sorted_candidates):
                 heappop(heap)
             else:
-                heapreplace(heap, self._head(name, host, rank=taken[name], now=now))
+                heapreplace(heap, self._build_head(name, host, rank=taken[name], now=now))
         return found
 
     def update(self, changes: Iterable[OrderChange], *, now: float) -> None:
         """Apply the changes of some locations, at most one for each."""
-        touched: dict[str, _Host] = {}
+        touched: dict[str, _HostCandidates] = {}
         for change in changes:
             name = change.location.host_name.casefold()
             host = self._hosts.get(name)
             if host is None:
-                host = self._hosts[name] = _Host()
+                host = self._hosts[name] = _HostCandidates()
             touched[name] = host
-            self._move(change, host, now=now)
+            self._apply_change(change, host, now=now)
         for name, host in touched.items():
             if host.head is not None:
-                _remove(self._heads, host.head)
-            if not host.ordered:
+                _remove_sorted(self._heads, host.head)
+            if not host.sorted_candidates:
                 del self._hosts[name]
                 continue
-            host.head = self._head(name, host, rank=0, now=now)
+            host.head = self._build_head(name, host, rank=0, now=now)
             insort(self._heads, host.head)
 
-    def _move(self, change: OrderChange, host: _Host, *, now: float) -> None:
+    def _apply_change(self, change: OrderChange, host: _HostCandidates, *, now: float) -> None:
         location, candidate, valid_until = change
         item_due_at = math.inf
-        known = self._places.pop(location, None)
+        known = self._entries.pop(location, None)
         if known is not None:
             item_due_at = known.item_due_at
             host.count(known.candidate, -1)
-            _remove(host.ordered, (known.key, location))
+            _remove_sorted(host.sorted_candidates, (known.key, location))
         if candidate is None:
             return
         due_at = min(valid_until, self.ranking.key_changes_at(candidate, now=now))
         if due_at < item_due_at:
             item_due_at = due_at
-            self._dues_made += 1
-            heappush(self._dues, (due_at, self._dues_made, location))
+            self._due_sequence += 1
+            heappush(self._due_heap, (due_at, self._due_sequence, location))
         key = self.ranking.key(candidate, host_load=0.0, now=now)
-        self._places[location] = _Place(candidate, key, item_due_at)
+        self._entries[location] = _OrderEntry(candidate, key, item_due_at)
         host.count(candidate)
-        insort(host.ordered, (key, location))
+        insort(host.sorted_candidates, (key, location))
 
-    def _head(self, name: str, host: _Host, *, rank: int, now: float) -> tuple[Key, Location, str]:
-        location = host.ordered[rank][1]
-        return self.ranking.key(self._places[location].candidate, host_load=host.load, now=now), location, name
+    def _build_head(self, name: str, host: _HostCandidates, *, rank: int, now: float) -> tuple[Key, Location, str]:
+        location = host.sorted_candidates[rank][1]
+        return self.ranking.key(self._entries[location].candidate, host_load=host.load, now=now), location, name
 
 
 @dataclass(frozen=True, slots=True)
-class OrderMemory:
-    """Connects an immutable view to a `StandingOrder`, which it shares with the views before and after it.
+class OrderCache:
+    """Connects an immutable view to an `IncrementalOrder`, which it shares with the views before and after it.
 
-    A view can continue only with the order's present version. With any other version, or after a ranking has raised
+    A view can continue only with the order's current version. With any other version, or after a ranking has raised
     half-way, it makes a new order. So the answers of a view depend on the view alone.
     """
 
-    order: StandingOrder | None = None
+    order: IncrementalOrder | None = None
     version: int = 0
-    outdated: frozenset[Location] = frozenset()
-    """The locations that have changed since that version. `refreshed` applies them. So a change costs no ranking, and
+    outdated_locations: frozenset[Location] = frozenset()
+    """The locations that have changed since that version, for `refresh_order`. So a change costs no ranking, and
     a ranking that raises fails one request and not the view."""
 
-    def with_outdated(self, locations: Collection[Location]) -> OrderMemory:
-        """Return the memory with these locations marked as changed."""
-        if self.order is None or self.outdated.issuperset(locations):
+    def with_outdated(self, locations: Collection[Location]) -> OrderCache:
+        """Return the cache with these locations marked as changed."""
+        if self.order is None or self.outdated_locations.issuperset(locations):
             return self
-        return OrderMemory(self.order, self.version, self.outdated.union(locations))
+        return OrderCache(self.order, self.version, self.outdated_locations.union(locations))
 
-    def refreshed(
+    def refresh_order(
         self,
         ranking: KeyedRanking,
         locations: Iterable[Location],
-        look: Callable[[Location], OrderChange],
+        find_change: Callable[[Location], OrderChange],
         *,
         now: float,
-    ) -> tuple[OrderMemory, StandingOrder]:
-        """Return an order that is up to date, and its memory.
+    ) -> tuple[OrderCache, IncrementalOrder]:
+        """Return an order that is up to date, and the cache that refers to it.
 
         Args:
             ranking: Sorts the candidates.
             locations: All locations, for a new order.
-            look: Returns the present state of a location, also of one that is gone.
+            find_change: Returns the current state of a location, also of one that is gone.
             now: Seconds of the monotonic clock; must not decrease between calls.
         """
-        order, outdated = self.order, self.outdated
+        order, outdated_locations = self.order, self.outdated_locations
         if order is None or order.ranking is not ranking or order.version != self.version:
-            order, outdated = StandingOrder(ranking), frozenset(locations)
+            order, outdated_locations = IncrementalOrder(ranking), frozenset(locations)
         order.version += 1
-        order.update([look(each) for each in {*outdated, *order.take_due(now=now)}], now=now)
-        return OrderMemory(order, order.version), order
+        order.update([find_change(each) for each in {*outdated_locations, *order.pop_due_locations(now=now)}], now=now)
+        return OrderCache(order, order.version), order
 
 
-def _remove(ordered: list[Any], item: object) -> None:
+def _remove_sorted(items: list[Any], item: object) -> None:
     """Remove an item from a sorted list that holds it.
 
     Raises:
         ValueError: The item is not at its place: the ranking's keys do not compare consistently, as with NaN.
     """
-    index = bisect_left(ordered, item)
-    if index == len(ordered) or ordered[index] != item:
+    index = bisect_left(items, item)
+    if index == len(items) or items[index] != item:
         raise ValueError(f"the keys of the ranking do not compare consistently: {item} is not at its place")
-    del ordered[index]
+    del items[index]

@@ -18,14 +18,14 @@ from typing import NamedTuple
 from quaestor_actors.core.balancing.ejection import (
     AFFINITY_MARGIN,
     HALF_LIFE_S,
-    Calls,
-    Ejections,
+    CallCounts,
+    EjectionTracker,
     MemberErrors,
     draw_member,
 )
-from quaestor_actors.core.balancing.live_view import service_of
+from quaestor_actors.core.balancing.live_view import get_service_key
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.orca import OrcaLoad, find_weights
+from quaestor_actors.core.balancing.orca import OrcaLoad, compute_weights
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import ServiceSpec
 
@@ -33,19 +33,19 @@ DEFAULT_CAPACITY = 4
 """The number of calls with which a member is full, if neither it nor its service names another."""
 
 SLOW_START_STEPS = 10
-"""A new member's share grows in so many steps. Each is an update for all clients."""
+"""The number of steps in which a new member's share grows. Each is an update for all clients."""
 
-CLIENT_SILENCE_S = 3.0
-"""The running calls of a client count for this long after its last report."""
+CLIENT_REPORT_TTL_S = 3.0
+"""The seconds after a client's last report during which its running calls still count."""
 
-MATCHED_S = 5.0
-"""A server and its client report the same failure within this time."""
+FAILURE_MATCH_WINDOW_S = 5.0
+"""The seconds within which a server and its client report the same failure."""
 
-DEPARTED_S = 600.0
-"""For how long the calls of members that have left are kept."""
+DEPARTED_RETENTION_S = 600.0
+"""The seconds for which the calls of members that have left are kept."""
 
-Service = tuple[str, str]
-"""A scope and a name."""
+ServiceKey = tuple[str, str]
+"""A scope and a service name."""
 
 _NO_SHARES: Mapping[Location, float] = MappingProxyType({})
 
@@ -67,92 +67,92 @@ class LocationRestored:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharesChanged:
-    """Clients have to hear of other shares."""
+    """The shares of a service's members have changed, so its clients need an update."""
 
-    service: Service
+    service: ServiceKey
 
 
 Effect = LocationEjected | LocationRestored | SharesChanged
 
 
 class ClientReport(NamedTuple):
-    """What one client has seen of a service."""
+    """One client's report about its calls to a service."""
 
     client: str
-    service: Service
-    calls: Mapping[Location, Calls]
-    """Those that have ended since its previous report."""
-    running: Mapping[Location, int]
+    service: ServiceKey
+    ended_calls: Mapping[Location, CallCounts]
+    """The calls that have ended since the client's previous report, by location."""
+    running_calls: Mapping[Location, int]
     has_caller_errors: bool = False
-    """It counts every status but OK as a failure."""
+    """Whether the client counts every status but OK as a failure."""
 
 
 @dataclass(slots=True, kw_only=True)
-class _Member:
+class _MemberTraffic:
     registration: Registration
     is_usable: bool
-    began_at: float | None
-    """When its slow start began; None: it has none, or that is over."""
+    slow_start_at: float | None
+    """When the member's slow start began; None: it has none, or that is over."""
     report: LoadReport | None = None
-    counted: Calls | None = None
-    """Its own counts; None: it has reported none."""
-    orca: OrcaLoad | None = None
-    unmatched: int = 0
-    """The failures that it has reported and its clients have not; negative: the other way round."""
+    own_counts: CallCounts | None = None
+    """The member's own call counts; None: it has reported none."""
+    orca_load: OrcaLoad | None = None
+    unmatched_failures: int = 0
+    """The number of failures that the member has reported and its clients have not; negative: the reverse."""
     unmatched_at: float = -math.inf
 
-    def match(self, failed: int, *, is_own: bool, now: float) -> int:
-        """Take failures that it or a client reports, and return how many of them the other side has not reported."""
+    def match_failures(self, failed: int, *, is_own: bool, now: float) -> int:
+        """Record failures from the member or a client, and return how many the other side has not reported."""
         if not failed:
             return 0
         sign = 1 if is_own else -1
-        before = sign * self.unmatched if now < self.unmatched_at + MATCHED_S else 0
-        self.unmatched = sign * (before + failed)
+        before = sign * self.unmatched_failures if now < self.unmatched_at + FAILURE_MATCH_WINDOW_S else 0
+        self.unmatched_failures = sign * (before + failed)
         if before + failed > 0:
             self.unmatched_at = now
         return max(0, failed + min(before, 0))
 
 
 @dataclass(slots=True, kw_only=True)
-class _Service:
+class _ServiceTraffic:
     spec: ServiceSpec
-    members: dict[Location, _Member] = field(default_factory=dict)
-    ejections: Ejections[Location] = field(default_factory=Ejections)
+    members: dict[Location, _MemberTraffic] = field(default_factory=dict)
+    ejections: EjectionTracker[Location] = field(default_factory=EjectionTracker)
     shares: Mapping[Location, float] = field(default_factory=dict)
     fixed_shares: Mapping[Location, float] = field(default_factory=dict)
-    """The same with the suspects, which get their even share."""
-    starting: set[Location] = field(default_factory=set)
-    ejected: set[Location] = field(default_factory=set)
-    """Those whose ejection was announced."""
-    clients: dict[str, tuple[float, Mapping[Location, int]]] = field(default_factory=dict)
+    """The entries of `shares`, plus an even share for each member whose last calls have failed."""
+    slow_start_locations: set[Location] = field(default_factory=set)
+    ejected_locations: set[Location] = field(default_factory=set)
+    """The locations whose ejection was announced."""
+    client_reports: dict[str, tuple[float, Mapping[Location, int]]] = field(default_factory=dict)
     """The time and the running calls of each client's last report, the oldest first."""
-    running: Counter[Location] = field(default_factory=Counter)
-    """The sum of these calls."""
+    running_calls: Counter[Location] = field(default_factory=Counter)
+    """The running calls of all clients together, by location."""
     orca_weights: Mapping[Location, float] | None = None
-    """None: they have to be computed."""
+    """The weight of each member by its ORCA reports; None: they have to be computed."""
 
 
-class Traffic:
+class TrafficTracker:
     """The calls of all services. Times are seconds of a monotonic clock.
 
     Another thread may call the methods that change nothing, except `find_orca_weight`.
     """
 
-    def __init__(self, find_spec: Callable[[Service], ServiceSpec]) -> None:
+    def __init__(self, find_spec: Callable[[ServiceKey], ServiceSpec]) -> None:
         """Start without members."""
         self._find_spec = find_spec
-        self._services: dict[Service, _Service] = {}
-        self._changing: set[Service] = set()
+        self._services: dict[ServiceKey, _ServiceTraffic] = {}
+        self._services_needing_ticks: set[ServiceKey] = set()
         """The services in which time alone changes something."""
-        self._departed: dict[Service, tuple[float, Calls]] = {}
+        self._departed_calls: dict[ServiceKey, tuple[float, CallCounts]] = {}
 
     @property
-    def needs_time(self) -> bool:
+    def needs_ticks(self) -> bool:
         """Whether `advance` has to be called regularly."""
-        return bool(self._changing)
+        return bool(self._services_needing_ticks)
 
-    def follow(self, registration: Registration, *, is_usable: bool, is_new: bool, now: float) -> list[Effect]:
-        """Follow a member that serves.
+    def track_member(self, registration: Registration, *, is_usable: bool, is_new: bool, now: float) -> list[Effect]:
+        """Start tracking a member that serves, or update whether it is usable.
 
         Args:
             registration: The member; it may be known already.
@@ -161,146 +161,156 @@ class Traffic:
             now: The time.
         """
         location = registration.location
-        key = service_of(location)
+        key = get_service_key(location)
         if (service := self._services.get(key)) is None:
-            service = self._services[key] = _Service(spec=self._find_spec(key))
+            service = self._services[key] = _ServiceTraffic(spec=self._find_spec(key))
             if service.spec.affinity_key is not None:
                 service.ejections.margin = AFFINITY_MARGIN
         if (member := service.members.get(location)) is None:
-            began_at = now if is_new and service.spec.slow_start_s else None
-            service.members[location] = _Member(registration=registration, is_usable=is_usable, began_at=began_at)
-            if began_at is not None:
-                service.starting.add(location)
+            slow_start_at = now if is_new and service.spec.slow_start_s else None
+            service.members[location] = _MemberTraffic(
+                registration=registration, is_usable=is_usable, slow_start_at=slow_start_at
+            )
+            if slow_start_at is not None:
+                service.slow_start_locations.add(location)
         elif member.is_usable != is_usable:
             member.is_usable = is_usable
         else:
             return []
-        return self._update(key, service, now)
+        return self._update_shares(key, service, now)
 
-    def forget(self, registration: Registration, *, now: float) -> list[Effect]:
+    def forget_member(self, registration: Registration, *, now: float) -> list[Effect]:
         """Drop a member that no longer serves: the next process at its address begins anew."""
         location = registration.location
-        key = service_of(location)
+        key = get_service_key(location)
         service = self._services.get(key)
         if service is None or service.members.pop(location, None) is None:
             return []
-        self._note_departure(key, service.ejections.describe(location), now)
-        service.ejections.forget(location)
-        service.starting.discard(location)
-        service.ejected.discard(location)
+        self._record_departure(key, service.ejections.describe_member(location), now)
+        service.ejections.forget_member(location)
+        service.slow_start_locations.discard(location)
+        service.ejected_locations.discard(location)
         service.orca_weights = None
         if service.members:
-            return self._update(key, service, now)
+            return self._update_shares(key, service, now)
         del self._services[key]
-        self._changing.discard(key)
+        self._services_needing_ticks.discard(key)
         return []
 
-    def take_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[Effect]:
-        """Take a member's own report, with the calls that have ended since the previous one."""
-        key = service_of(location)
-        service, member = self._find(location)
+    def record_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[Effect]:
+        """Record a member's own report, with the calls that have ended since the previous one."""
+        key = get_service_key(location)
+        service, member = self._find_member(location)
         if service is None or member is None:
             return []
         member.report = report
-        before, failed = member.counted, report.failed_requests
-        member.counted = None if failed is None else Calls(report.answered_requests + failed, failed)
-        if before is None or member.counted is None:
+        before, failed = member.own_counts, report.failed_requests
+        member.own_counts = None if failed is None else CallCounts(report.answered_requests + failed, failed)
+        if before is None or member.own_counts is None:
             return []
-        calls = member.counted.minus(before)
+        calls = member.own_counts.subtract(before)
         # Lower counts are those of a successor on the same port.
         if not calls.ended or not 0 <= calls.failed <= calls.ended:
             return []
-        known = calls.failed - member.match(calls.failed, is_own=True, now=now)
-        return self._record(key, service, [(location, calls.minus(Calls(known, known)))], now)
+        known = calls.failed - member.match_failures(calls.failed, is_own=True, now=now)
+        return self._record_calls(key, service, [(location, calls.subtract(CallCounts(known, known)))], now)
 
-    def take_refusal(self, location: Location) -> None:
-        """Take that a member does not report its load, although an earlier process on its port may have."""
-        _, member = self._find(location)
+    def record_load_refusal(self, location: Location) -> None:
+        """Record that a member does not report its load, although an earlier process on its port may have."""
+        _, member = self._find_member(location)
         if member is not None:
-            member.report = member.counted = None
+            member.report = member.own_counts = None
 
-    def take_client_report(self, report: ClientReport, *, now: float) -> list[Effect]:
-        """Take the calls of a client. Of a member that counts its own, only failures can be news."""
+    def record_client_report(self, report: ClientReport, *, now: float) -> list[Effect]:
+        """Record a client's calls. For a member that counts its own calls, only additional failures count."""
         if (service := self._services.get(report.service)) is None:
             return []
         _drop_client(service, report.client)
-        if running := {each: count for each, count in report.running.items() if count and each in service.members}:
-            service.clients[report.client] = now, running
-            service.running.update(running)
-            self._changing.add(report.service)
+        if running := {
+            each: count for each, count in report.running_calls.items() if count and each in service.members
+        }:
+            service.client_reports[report.client] = now, running
+            service.running_calls.update(running)
+            self._services_needing_ticks.add(report.service)
         results = []
-        for location, (ended, failed) in report.calls.items():
+        for location, (ended, failed) in report.ended_calls.items():
             if (member := service.members.get(location)) is None:
                 continue
-            if member.counted is None:
-                results.append((location, Calls(ended, min(failed, ended))))
+            if member.own_counts is None:
+                results.append((location, CallCounts(ended, min(failed, ended))))
             elif not report.has_caller_errors:
-                unseen = member.match(min(failed, ended), is_own=False, now=now)
-                results.append((location, Calls(unseen, unseen)))
-        return self._record(report.service, service, results, now)
+                unseen = member.match_failures(min(failed, ended), is_own=False, now=now)
+                results.append((location, CallCounts(unseen, unseen)))
+        return self._record_calls(report.service, service, results, now)
 
-    def take_orca(self, location: Location, load: OrcaLoad | None) -> None:
-        """Take the ORCA report of a member without load reports; None: it sends no more."""
-        service, member = self._find(location)
+    def record_orca_load(self, location: Location, load: OrcaLoad | None) -> None:
+        """Record the ORCA report of a member without load reports; None: it sends no more."""
+        service, member = self._find_member(location)
         if service is not None and member is not None:
-            member.orca = load if load is None or member.orca is None else member.orca.followed_by(load)
+            member.orca_load = (
+                load if load is None or member.orca_load is None else member.orca_load.with_newer_report(load)
+            )
             service.orca_weights = None
 
     def advance(self, now: float) -> list[Effect]:
         """Begin the probations and the steps of slow starts that are due, and forget silent clients."""
         effects: list[Effect] = []
-        for key in list(self._changing):
+        for key in list(self._services_needing_ticks):
             service = self._services[key]
-            for client in [client for client, (at, _) in service.clients.items() if now >= at + CLIENT_SILENCE_S]:
+            for client in [
+                client for client, (at, _) in service.client_reports.items() if now >= at + CLIENT_REPORT_TTL_S
+            ]:
                 _drop_client(service, client)
             service.ejections.advance(now)
-            effects += self._update(key, service, now)
+            effects += self._update_shares(key, service, now)
         return effects
 
-    def find_shares(self, service: Service) -> Mapping[Location, float]:
+    def find_shares(self, service: ServiceKey) -> Mapping[Location, float]:
         """Return the members that get less than the share 1; 0: no calls. At least one usable member has 1."""
         found = self._services.get(service)
         return _NO_SHARES if found is None else found.shares
 
-    def draw(self, service: Service, chance: Callable[[], float]) -> tuple[Mapping[Location, float], Location | None]:
-        """Return the members whose load does not decide about their calls, and which of them gets the next one."""
+    def draw_fixed_share_member(
+        self, service: ServiceKey, chance: Callable[[], float]
+    ) -> tuple[Mapping[Location, float], Location | None]:
+        """Return the members whose share does not depend on their load, and which of them gets the next call."""
         found = self._services.get(service)
         if found is None or not (shares := found.fixed_shares):
             return _NO_SHARES, None
         return shares, draw_member(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
 
-    def describe(self, location: Location, *, now: float | None = None) -> MemberErrors:
-        """Return the errors of a member. With the time, the error rate of calls long ago is left out."""
-        service, _ = self._find(location)
-        return MemberErrors() if service is None else service.ejections.describe(location, now=now)
+    def describe_errors(self, location: Location, *, now: float | None = None) -> MemberErrors:
+        """Return the errors of a member. If `now` is given, calls from long ago give no error rate."""
+        service, _ = self._find_member(location)
+        return MemberErrors() if service is None else service.ejections.describe_member(location, now=now)
 
-    def describe_departed(self, service: Service) -> Calls:
+    def describe_departed(self, service: ServiceKey) -> CallCounts:
         """Return the calls of the members that have left lately, at their last error rates."""
-        return self._departed.get(service, (0.0, Calls()))[1]
+        return self._departed_calls.get(service, (0.0, CallCounts()))[1]
 
-    def has_affinity(self, service: Service) -> bool:
+    def has_affinity(self, service: ServiceKey) -> bool:
         """Return whether the members of a service get different kinds of calls."""
         return self._find_spec(service).affinity_key is not None
 
     def counts_failures(self, location: Location) -> bool:
         """Return whether a member reports its own calls. Balancers then differ only by what their clients add."""
-        _, member = self._find(location)
-        return member is not None and member.counted is not None
+        _, member = self._find_member(location)
+        return member is not None and member.own_counts is not None
 
     def find_report(self, location: Location) -> LoadReport | None:
         """Return a member's own last load report."""
-        _, member = self._find(location)
+        _, member = self._find_member(location)
         return None if member is None else member.report
 
     def estimate_load(self, location: Location) -> LoadReport:
         """Return a member's own load report, or else one from its ORCA reports and from its clients."""
-        service, member = self._find(location)
+        service, member = self._find_member(location)
         if service is None or member is None:
             return LoadReport(request_capacity=DEFAULT_CAPACITY, current_requests=0)
         return member.report or LoadReport(
-            known_load_rate=None if member.orca is None else member.orca.utilization,
+            known_load_rate=None if member.orca_load is None else member.orca_load.utilization,
             request_capacity=service.spec.request_capacity or DEFAULT_CAPACITY,
-            current_requests=service.running[location],
+            current_requests=service.running_calls[location],
         )
 
     def is_full(self, location: Location) -> bool:
@@ -312,34 +322,38 @@ class Traffic:
 
     def find_orca_weight(self, location: Location) -> float | None:
         """Return the weight of a member by its ORCA reports, about 1 for an average one; None: it sends none."""
-        service, _ = self._find(location)
+        service, _ = self._find_member(location)
         if service is None:
             return None
         if service.orca_weights is None:
-            loads = {each: member.orca for each, member in service.members.items() if member.orca is not None}
-            service.orca_weights = find_weights(loads)
+            loads = {each: member.orca_load for each, member in service.members.items() if member.orca_load is not None}
+            service.orca_weights = compute_weights(loads)
         return service.orca_weights.get(location)
 
-    def _find(self, location: Location) -> tuple[_Service | None, _Member | None]:
-        service = self._services.get(service_of(location))
+    def _find_member(self, location: Location) -> tuple[_ServiceTraffic | None, _MemberTraffic | None]:
+        service = self._services.get(get_service_key(location))
         return service, None if service is None else service.members.get(location)
 
-    def _record(
-        self, key: Service, service: _Service, results: list[tuple[Location, Calls]], now: float
+    def _record_calls(
+        self, key: ServiceKey, service: _ServiceTraffic, results: list[tuple[Location, CallCounts]], now: float
     ) -> list[Effect]:
         ejections = service.ejections
         shares, suspects = ejections.shares, ejections.suspects
-        ejections.record(results, now=now)
-        return [] if ejections.shares is shares and ejections.suspects is suspects else self._update(key, service, now)
+        ejections.record_calls(results, now=now)
+        return (
+            []
+            if ejections.shares is shares and ejections.suspects is suspects
+            else self._update_shares(key, service, now)
+        )
 
-    def _update(self, key: Service, service: _Service, now: float) -> list[Effect]:
+    def _update_shares(self, key: ServiceKey, service: _ServiceTraffic, now: float) -> list[Effect]:
         ejections, effects = service.ejections, list[Effect]()
-        for location in service.ejected - ejections.shares.keys():
-            service.ejected.remove(location)
+        for location in service.ejected_locations - ejections.shares.keys():
+            service.ejected_locations.remove(location)
             effects.append(LocationRestored(registration=service.members[location].registration))
-        for location in ejections.shares.keys() - service.ejected:
-            if (ejection := ejections.describe(location).ejection) is not None:
-                service.ejected.add(location)
+        for location in ejections.shares.keys() - service.ejected_locations:
+            if (ejection := ejections.describe_member(location).ejection) is not None:
+                service.ejected_locations.add(location)
                 registration = service.members[location].registration
                 effects.append(LocationEjected(registration=registration, reason=ejection.reason))
         shares = _compute_shares(service, now)
@@ -347,36 +361,36 @@ class Traffic:
         if shares != service.shares:
             service.shares = shares
             effects.append(SharesChanged(service=key))
-        if service.starting or service.clients or ejections.shares:
-            self._changing.add(key)
+        if service.slow_start_locations or service.client_reports or ejections.shares:
+            self._services_needing_ticks.add(key)
         else:
-            self._changing.discard(key)
+            self._services_needing_ticks.discard(key)
         return effects
 
-    def _note_departure(self, key: Service, errors: MemberErrors, now: float) -> None:
-        while self._departed and now >= next(iter(self._departed.values()))[0] + DEPARTED_S:
-            del self._departed[next(iter(self._departed))]
-        if errors.total.ended:
-            at, before = self._departed.pop(key, (now, Calls()))
+    def _record_departure(self, key: ServiceKey, errors: MemberErrors, now: float) -> None:
+        while self._departed_calls and now >= next(iter(self._departed_calls.values()))[0] + DEPARTED_RETENTION_S:
+            del self._departed_calls[next(iter(self._departed_calls))]
+        if errors.total_calls.ended:
+            at, before = self._departed_calls.pop(key, (now, CallCounts()))
             # Earlier departures fade like earlier calls, so that the sum describes the last version.
             factor = 0.5 ** ((now - at) / HALF_LIFE_S)
-            self._departed[key] = (
+            self._departed_calls[key] = (
                 now,
-                errors.recent.plus(Calls(round(before.ended * factor), round(before.failed * factor))),
+                errors.recent_calls.add(CallCounts(round(before.ended * factor), round(before.failed * factor))),
             )
 
 
-def _compute_shares(service: _Service, now: float) -> dict[Location, float]:
+def _compute_shares(service: _ServiceTraffic, now: float) -> dict[Location, float]:
     """Return the shares below 1, compared with the largest share of a usable member."""
     shares = dict(service.ejections.shares)
     step_s = service.spec.slow_start_s / SLOW_START_STEPS
-    for location in list(service.starting):
+    for location in list(service.slow_start_locations):
         member = service.members[location]
         # All members take their steps at the same times.
-        steps = 1 + int(now // step_s - (member.began_at or 0.0) // step_s)
+        steps = 1 + int(now // step_s - (member.slow_start_at or 0.0) // step_s)
         if steps >= SLOW_START_STEPS:
-            service.starting.remove(location)
-            member.began_at = None
+            service.slow_start_locations.remove(location)
+            member.slow_start_at = None
         else:
             shares[location] = min(shares.get(location, 1.0), steps / SLOW_START_STEPS)
     usable = (location for location, member in service.members.items() if member.is_usable)
@@ -386,6 +400,6 @@ def _compute_shares(service: _Service, now: float) -> dict[Location, float]:
     return {location: share / largest for location, share in shares.items() if share < largest}
 
 
-def _drop_client(service: _Service, client: str) -> None:
-    if (known := service.clients.pop(client, None)) is not None:
-        service.running -= Counter(known[1])
+def _drop_client(service: _ServiceTraffic, client: str) -> None:
+    if (known := service.client_reports.pop(client, None)) is not None:
+        service.running_calls -= Counter(known[1])

@@ -1,7 +1,7 @@
-"""Weights of members for clients that choose by themselves, from the loads that the balancer hears.
+"""Weights of members for clients that choose by themselves, from the loads that the balancer receives.
 
-A member's weight is its request capacity times its speed: the requests that it ends while one of its places is busy.
-So it does not depend on how many calls the member gets. Weights that followed the present load would swing with the
+A member's weight is its request capacity times its speed: the requests that it ends while one of its slots is busy.
+So it does not depend on how many calls the member gets. Weights that followed the current load would swing with the
 queues, and each correction would overload other members.
 
 Equal members shall have exactly equal weights. So the steps are large, and a weight changes only when chance does not
@@ -17,104 +17,112 @@ from dataclasses import dataclass
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Location
 
-STEP = 1.25
-"""Weights differ from the capacity by powers of this factor."""
+WEIGHT_BASE = 1.25
+"""The base of the powers by which a weight differs from the capacity."""
 
 TOLERATED_STEPS = 0.5
-DOUBT = 3.0
-"""A weight changes if the speed is further away than the tolerated steps, and this many standard errors."""
+TOLERATED_STANDARD_ERRORS = 3.0
+"""The standard errors by which a speed must be off, beyond `TOLERATED_STEPS`, to change the weight."""
 
-FEW_REQUESTS = 20
-"""Fewer ended requests say nothing about the speed."""
+MIN_REQUESTS_FOR_SPEED = 20
+"""The minimum number of ended requests from which a speed is estimated."""
 
-MANY_REQUESTS = 1_000
-MEMORY_S = 30.0
-"""After as many requests, or this time, what was counted before counts half."""
+HALF_LIFE_REQUESTS = 1_000
+HALF_LIFE_S = 30.0
+"""The seconds after which earlier counts are halved. `HALF_LIFE_REQUESTS` requests halve them, too."""
 
-WAITING_SHARE = 0.1
-"""How much a waiting request counts of one in work. Without any, all calls would go on coming to a member that is full,
-if it can do less at the same time than it says."""
+WAITING_REQUEST_WEIGHT = 0.1
+"""How much a waiting request counts, relative to a running one.
+
+At 0, all calls would keep coming to a full member that can do less at the same time than it says.
+"""
 
 
 @dataclass(slots=True)
-class _Member:
-    """One location, with its last report and what was counted until then."""
+class _MemberSpeed:
+    """A location's last report, and the counts from which its speed is computed."""
 
     capacity: int
-    busy_places: float
-    done: int | None
-    """The requests that it has ended well since its start; None: it does not count them."""
-    at: float
+    busy_slots: float
+    successful_requests: int | None
+    """The number of requests that the member has ended without failure; None: it does not count them."""
+    updated_at: float
     halved_at: float
-    ended: float = 0.0
+    recent_requests: float = 0.0
     busy_s: float = 0.0
-    steps: int = 0
+    weight_exponent: int = 0
 
     def advance(self, now: float) -> None:
-        """Let the last report count until now."""
-        self.busy_s += self.busy_places * (now - self.at)
-        self.at = now
-        if self.ended >= MANY_REQUESTS or now - self.halved_at >= MEMORY_S:
-            self.ended, self.busy_s, self.halved_at = self.ended / 2, self.busy_s / 2, now
+        """Add the busy time since the last report, and halve old counts when that is due."""
+        self.busy_s += self.busy_slots * (now - self.updated_at)
+        self.updated_at = now
+        if self.recent_requests >= HALF_LIFE_REQUESTS or now - self.halved_at >= HALF_LIFE_S:
+            self.recent_requests, self.busy_s, self.halved_at = self.recent_requests / 2, self.busy_s / 2, now
 
 
-class Weights:
+class MemberWeights:
     """The weights of all members, updated in place. Times are seconds of a monotonic clock."""
 
     __slots__ = ("_members",)
 
     def __init__(self) -> None:
         """Start without members."""
-        self._members: dict[Location, _Member] = {}
+        self._members: dict[Location, _MemberSpeed] = {}
 
-    def of(self, location: Location) -> float | None:
+    def get_weight(self, location: Location) -> float | None:
         """Return the weight of a member; None: it has never reported a load."""
         member = self._members.get(location)
-        return None if member is None else member.capacity * STEP**member.steps
+        return None if member is None else member.capacity * WEIGHT_BASE**member.weight_exponent
 
-    def reported(self, location: Location, report: LoadReport, *, now: float) -> None:
-        """Take the load of a member. A capacity of 0 is ignored: nobody calls the member."""
+    def record_load(self, location: Location, report: LoadReport, *, now: float) -> None:
+        """Record the load of a member. A capacity of 0 is ignored: nobody calls the member."""
         if report.request_capacity == 0:
             return
-        done = None
+        successful_requests = None
         if report.started_requests is not None:
             # A member that fails quickly is not fast.
-            done = report.started_requests - report.current_requests - (report.failed_requests or 0)
+            successful_requests = report.started_requests - report.current_requests - (report.failed_requests or 0)
         member = self._members.get(location)
         if member is None or member.capacity != report.request_capacity:
-            self._members[location] = _Member(
-                capacity=report.request_capacity, busy_places=_busy_places(report), done=done, at=now, halved_at=now
+            self._members[location] = _MemberSpeed(
+                capacity=report.request_capacity,
+                busy_slots=_count_busy_slots(report),
+                successful_requests=successful_requests,
+                updated_at=now,
+                halved_at=now,
             )
             return
         member.advance(now)
-        if done is not None and member.done is not None:
-            member.ended += max(0, done - member.done)
-        member.busy_places, member.done = _busy_places(report), done
+        if successful_requests is not None and member.successful_requests is not None:
+            member.recent_requests += max(0, successful_requests - member.successful_requests)
+        member.busy_slots, member.successful_requests = _count_busy_slots(report), successful_requests
 
     def forget(self, location: Location) -> None:
         """Drop a location; its next process begins anew."""
         self._members.pop(location, None)
 
-    def adjust(self, locations: Iterable[Location], *, now: float) -> None:
+    def adjust_to_speeds(self, locations: Iterable[Location], *, now: float) -> None:
         """Adjust the weights of a service's members to their speeds."""
         members = [member for each in locations if (member := self._members.get(each)) is not None]
         for member in members:
             member.advance(now)
-        measured = [member for member in members if member.ended >= FEW_REQUESTS and member.busy_s > 0]
+        measured = [
+            member for member in members if member.recent_requests >= MIN_REQUESTS_FOR_SPEED and member.busy_s > 0
+        ]
         if not measured:
             return
-        speeds = [member.ended / member.busy_s for member in measured]
+        speeds = [member.recent_requests / member.busy_s for member in measured]
         mean = sum(speeds) / len(speeds)
         for member, speed in zip(measured, speeds, strict=True):
-            steps = math.log(speed / mean, STEP)
-            doubt = DOUBT / math.sqrt(member.ended) / math.log(STEP)
-            if abs(steps - member.steps) > TOLERATED_STEPS + doubt:
-                member.steps = round(steps)
+            steps = math.log(speed / mean, WEIGHT_BASE)
+            noise_steps = TOLERATED_STANDARD_ERRORS / math.sqrt(member.recent_requests) / math.log(WEIGHT_BASE)
+            if abs(steps - member.weight_exponent) > TOLERATED_STEPS + noise_steps:
+                member.weight_exponent = round(steps)
 
 
-def _busy_places(report: LoadReport) -> float:
-    """Return how many of the member's places are busy, and a share of what waits for one."""
+def _count_busy_slots(report: LoadReport) -> float:
+    """Return the number of the member's busy slots, plus a fraction of the requests that wait for one."""
     load = report.known_load_rate
     requests = report.current_requests if load is None else load * report.request_capacity
     in_work = min(requests, report.request_capacity)
-    return in_work + WAITING_SHARE * (requests - in_work)
+    return in_work + WAITING_REQUEST_WEIGHT * (requests - in_work)

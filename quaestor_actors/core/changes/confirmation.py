@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import sha256
 
-from quaestor_actors.core.changes.plan import Plan
+from quaestor_actors.core.changes.plan import ChangePlan
 
 
-def digest_plan(plan: Plan) -> str:
+def compute_plan_digest(plan: ChangePlan) -> str:
     """Return the digest of a plan. A host of an earlier version sends none, so its actions stand for the plan."""
     return plan.digest or f"actions-{sha256(repr(plan.actions).encode()).hexdigest()[:12]}"
 
 
-def join_digests(plans: Iterable[Plan]) -> str:
+def join_digests(plans: Iterable[ChangePlan]) -> str:
     """Return one digest for the plans of several hosts."""
-    return ".".join(map(digest_plan, plans))
+    return ".".join(map(compute_plan_digest, plans))
 
 
 def split_digest(digest: str) -> list[str]:
@@ -27,19 +27,19 @@ def split_digest(digest: str) -> list[str]:
     return digest.split(".")
 
 
-def is_same_configuration(plan: Plan, other: Plan) -> bool:
+def is_same_configuration(plan: ChangePlan, other: ChangePlan) -> bool:
     """Return whether two plans lead to the same files, secrets and release, as far as their hosts can tell."""
     return bool(plan.digest) and plan.digest.partition("-")[0] == other.digest.partition("-")[0]
 
 
-def find_difference(plan: Plan, confirmed: str) -> str:
+def explain_digest_mismatch(plan: ChangePlan, confirmed_digest: str) -> str:
     """Return why a digest does not confirm a plan, for people; empty: it does.
 
     A digest also confirms an empty plan for the same configuration: the cluster has begun that very change already.
     """
-    current = digest_plan(plan)
-    if current.partition("-")[0] != confirmed.partition("-")[0]:
+    current = compute_plan_digest(plan)
+    if current.partition("-")[0] != confirmed_digest.partition("-")[0]:
         return "it was made for other files, other secrets or another release"
-    if plan.actions and current != confirmed:
+    if plan.actions and current != confirmed_digest:
         return "the configuration in force or the members are not as they were"
     return ""

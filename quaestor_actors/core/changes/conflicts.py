@@ -10,21 +10,21 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Conflict:
-    """An old member that is in the way of an agent."""
+class MemberConflict:
+    """An old member that must stop before an agent's trial."""
 
     member: str
     agent: str
-    """The agent before whose trial it stops."""
+    """The agent before whose trial the member stops."""
     reason: str
 
 
-def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]) -> list[Conflict]:
-    """Return the members of the old agents that the new ones need out of the way."""
+def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]) -> list[MemberConflict]:
+    """Return the members of the old agents that must stop before the new agents start."""
     added = [agent for name, agent in after.items() if name not in before]
     removed = [agent for name, agent in before.items() if name not in after]
     by_data = [
-        Conflict(member=member, agent=new.agent_type, reason=f"{new.agent_type} may use its data")
+        MemberConflict(member=member, agent=new.agent_type, reason=f"{new.agent_type} may use its data")
         for new, old in pair_renamed(added, removed)
         for member in old.members
     ]
@@ -34,16 +34,16 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
 def pair_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
     """Return the added and removed agents that may be one agent under two names, and must never run twice."""
     new_ones, old_ones = ([agent for agent in each if agent.job is None] for each in (added, removed))
-    old_singles = [agent for agent in old_ones if _is_single(agent)]
+    old_singles = [agent for agent in old_ones if _is_single_instance(agent)]
     return [
         (new, old)
         for new in new_ones
-        for old in (old_ones if _is_single(new) else old_singles)
-        if (_is_single(old) and _is_single(new)) or has_same_program(old, new)
+        for old in (old_ones if _is_single_instance(new) else old_singles)
+        if (_is_single_instance(old) and _is_single_instance(new)) or has_same_program(old, new)
     ]
 
 
-def _is_single(agent: AgentSpec) -> bool:
+def _is_single_instance(agent: AgentSpec) -> bool:
     return agent.never_run_twice or agent.floating is not None or agent.agent_type == KEY_VALUE_STORE
 
 
@@ -57,8 +57,8 @@ def list_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
     return {name: agent.ports[number - 1] for agent in agents if agent.ports for name, number in agent.members.items()}
 
 
-def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[Conflict]:
-    """Yield the members whose ports go to others. Within an agent the members take turns, unless they form a circle."""
+def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[MemberConflict]:
+    """Yield the members whose ports go to others. Within an agent, members pass ports on unless they form a cycle."""
     holders = {port: name for name, port in before.items() if after.get(name) != port}
     needs = {name: holders[port] for name, port in after.items() if port in holders and before.get(name) != port}
     seen: set[str] = set()
@@ -69,6 +69,6 @@ def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) ->
             path.add(taker)
             holder, agent = needs[taker], taker.rpartition("/")[0]
             if holder.rpartition("/")[0] != agent or holder not in after or holder in path:
-                yield Conflict(member=holder, agent=agent, reason=f"{taker} needs port {after[taker]}")
+                yield MemberConflict(member=holder, agent=agent, reason=f"{taker} needs port {after[taker]}")
                 break
             taker = holder

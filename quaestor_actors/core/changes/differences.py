@@ -14,7 +14,12 @@ from typing import Any, Final
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity
-from quaestor_actors.core.secrets.configuration_masking import MASK, NEW_MASK, is_rest_of_key, masked_change
+from quaestor_actors.core.secrets.configuration_masking import (
+    MASK,
+    NEW_MASK,
+    is_base64_key_tail,
+    mask_secrets_in_change,
+)
 from quaestor_actors.core.spec import (
     BYTES_PER_MEGABYTE,
     KEY_VALUE_STORE,
@@ -42,17 +47,17 @@ from quaestor_actors.core.spec import (
     XdsSpec,
 )
 
-Plain = str | int | float | tuple[str | int, ...] | None
-Change = tuple[str, Plain, Plain]
+PlainValue = str | int | float | tuple[str | int, ...] | None
+ValueChange = tuple[str, PlainValue, PlainValue]
 """A key of the configuration files, and its value before and after; None: it is not set. `MASK` replaces secrets."""
 
-_WHOLE: Final = 30
-"""Texts of this length are shown whole."""
-_KEPT: Final = 12
-"""In longer ones, equal parts of this length are shown."""
-_LONGEST: Final = 200
+_MAX_UNABRIDGED_LENGTH: Final = 30
+"""The length up to which a text is shown whole."""
+_MAX_EQUAL_PART_LENGTH: Final = 12
+"""The length up to which the equal parts of longer texts are shown."""
+_MAX_TEXT_LENGTH: Final = 200
 
-_PARTS: Final = re.compile(r"\s+|/?[^\s/]+|/")
+_TEXT_PART_PATTERN: Final = re.compile(r"\s+|/?[^\s/]+|/")
 """The parts of a text that differ or not: words, and the steps of a path."""
 
 
@@ -67,21 +72,21 @@ class _CommandLine(str):
     __slots__ = ()
 
 
-def _secrets(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _Secret]:
+def _wrap_secrets(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _Secret]:
     return {name: _Secret(value) for name, value in dict(values).items()}
 
 
-def _file_variables(variables: Iterable[tuple[str, str]]) -> dict[str, _Secret]:
-    named = [(name, value) for name, value in variables if not is_rest_of_key(name, value)]
+def _wrap_env_file_variables(variables: Iterable[tuple[str, str]]) -> dict[str, _Secret]:
+    named = [(name, value) for name, value in variables if not is_base64_key_tail(name, value)]
     rests = tuple(sorted({*variables} - {*named}))
-    return _secrets([*named, *([(MASK, rests)] if rests else [])])
+    return _wrap_secrets([*named, *([(MASK, rests)] if rests else [])])
 
 
-def _limits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
+def _format_rlimits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
     return {name: "unlimited" if limit == UNLIMITED else limit for name, limit in limits}
 
 
-def _by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def _index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     """Return agents by name; the second one of a type is `Worker[1]`."""
     named: dict[str, AgentSpec] = {}
     for agent in agents:
@@ -90,30 +95,30 @@ def _by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     return named
 
 
-def _outside(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def _index_static_agents(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     # These have no processes: their count is derived from their ports.
-    return _by_type(replace(agent, process_count=1) for agent in agents)
+    return _index_by_type(replace(agent, process_count=1) for agent in agents)
 
 
-def _stores(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
+def _index_stores(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
     return {f"{KEY_VALUE_STORE}[{at}]" if at else KEY_VALUE_STORE: store for at, store in enumerate(stores)}
 
 
-def _number(value: float) -> float:
+def _simplify_number(value: float) -> float:
     return int(value) if value == int(value) else value
 
 
-def _hours(seconds: float) -> float:
-    return _number(seconds / SECONDS_PER_HOUR)
+def _to_hours(seconds: float) -> float:
+    return _simplify_number(seconds / SECONDS_PER_HOUR)
 
 
-def _megabytes(number: int) -> float:
-    return _number(number / BYTES_PER_MEGABYTE)
+def _to_megabytes(number: int) -> float:
+    return _simplify_number(number / BYTES_PER_MEGABYTE)
 
 
-Key = str | tuple[str, Callable[[Any], Any]] | None
+KeyMapping = str | tuple[str, Callable[[Any], Any]] | None
 
-KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
+CONFIG_KEYS_BY_FIELD: Final[Mapping[type, Mapping[str, KeyMapping]]] = {
     ClusterSpec: {
         "name": "name",
         "hosts": ("hosts", lambda hosts: {host.name: host for host in hosts}),
@@ -130,11 +135,11 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "log_level": "logLevel",
         "apply_changes": "applyChanges",
         "failed_change": "failedChange",
-        "agents": ("", _by_type),
+        "agents": ("", _index_by_type),
         "actors": ("actors", lambda actors: {actor.name: actor for actor in actors}),
         "balancer": "loadBalancerConfig",
-        "static_agents": ("", _outside),
-        "stores": ("", _stores),
+        "static_agents": ("", _index_static_agents),
+        "stores": ("", _index_stores),
         "metrics": "metrics",
         "api": "api",
         "notify": ("notify", lambda receivers: {receiver.name: receiver for receiver in receivers}),
@@ -160,7 +165,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "unhealthy_s": "unhealthySeconds",
     },
     # Addresses of webhooks are secrets, as those of Slack.
-    WebhookSpec: {"url": ("url", _Secret), "headers": ("headers", _secrets), "body": ("body", _Secret)},
+    WebhookSpec: {"url": ("url", _Secret), "headers": ("headers", _wrap_secrets), "body": ("body", _Secret)},
     MailSpec: {"host": "host", "port": "port", "sender": "from", "to": "to", "user": "user", "password": "password"},
     StoreSpec: {
         "endpoints": ("endpoints", lambda endpoints: tuple(join_address(*each) for each in endpoints)),
@@ -179,7 +184,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "agent_type": None,
         "executable": "executablePath",
         "arguments": ("commandLineArguments", _CommandLine),
-        "environment": ("environmentVariables", _secrets),
+        "environment": ("environmentVariables", _wrap_secrets),
         "process_count": "processCount",
         "hosts": "hosts",
         "floating": "floating",
@@ -193,7 +198,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "working_directory": "workingDirectory",
         "user": "user",
         "umask": ("umask", "{:03o}".format),
-        "rlimits": ("rlimits", _limits),
+        "rlimits": ("rlimits", _format_rlimits),
         "output": "",
         "probe": "",
         "startup_deadline_s": "startupWaitSeconds",
@@ -206,10 +211,10 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "significant": "significant",
         "exclude_from_registry": "excludeFromServiceRegistry",
         "shutdown_action": "clusterShutdownAction",
-        "memory_limit_bytes": ("memoryLimitMegabytes", _megabytes),
+        "memory_limit_bytes": ("memoryLimitMegabytes", _to_megabytes),
         "cpu_limit": "cpuLimit",
         "release": "release",
-        "secrets": ("envFile", _file_variables),
+        "secrets": ("envFile", _wrap_env_file_variables),
         "missing_env_file": "missing envFile",
         "job": "",
         "never_run_twice": "neverRunTwice",
@@ -223,7 +228,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "max_run_s": "maxRunSeconds",
     },
     Floating: {"agent": None, "count": "count", "spread": "spread", "prefer": "prefer"},
-    OutputSpec: {"max_bytes": ("logMaxMegabytes", _megabytes), "files": "logFiles"},
+    OutputSpec: {"max_bytes": ("logMaxMegabytes", _to_megabytes), "files": "logFiles"},
     ProbeSpec: {
         "kind": "probe",
         "path": ("probePath", _CommandLine),
@@ -250,8 +255,8 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
     },
     StopSpec: {"signal": "stopSignal", "drain_s": "drainSeconds", "deadline_s": "maxShutdownTimeSeconds"},
     RecyclingSpec: {
-        "interval_s": ("recyclingIntervalHours", _hours),
-        "memory_bytes": ("recyclingMemoryMegabytes", _megabytes),
+        "interval_s": ("recyclingIntervalHours", _to_hours),
+        "memory_bytes": ("recyclingMemoryMegabytes", _to_megabytes),
         "max_unavailable": "maxUnavailable",
         "max_surge": "maxSurge",
         "settle_s": "settleSeconds",
@@ -260,7 +265,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "name": None,
         "class_name": "class",
         "folder": "folder",
-        "settings": ("settings", _secrets),
+        "settings": ("settings", _wrap_secrets),
         "hosts": "hosts",
         "requires": "requires",
         "restart": "restart",
@@ -282,7 +287,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "load_report_max_age_s": "loadReportMaxAgeSeconds",
         "xds": "xds",
         "dns": "dns",
-        "agents": ("", _outside),
+        "agents": ("", _index_static_agents),
         "services": ("services", lambda services: {service.name: service for service in services}),
     },
     ServiceSpec: {
@@ -299,115 +304,120 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
 """The key for each field of a specification, and a function that turns its value into the one of the file.
 
 An empty key: the keys of the field's own fields stand beside the others. None: the value is in no file. `release` and
-`folder` are no keys either, but people know them: the folder behind a link, and the one with the configuration.
+`folder` are no keys either, but people know them: the directory behind a link, and the one with the configuration.
 """
 
 
-def differences(
+def diff_specs(
     old: Any, new: Any, *, without: Container[str] = (), only: Container[str] | None = None
-) -> tuple[Change, ...]:
+) -> tuple[ValueChange, ...]:
     """Return the values that differ between two specifications of one class.
 
     Args:
-        old: the former one.
+        old: the previous one.
         new: the new one.
         without: fields that do not count.
         only: the fields that count; None: all.
     """
     chosen = (each for each in fields(new) if each.name not in without and (only is None or each.name in only))
-    return tuple(change for each in chosen for change in _of_field("", each, old, new))
+    return tuple(change for each in chosen for change in _diff_field("", each, old, new))
 
 
-def _of_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[Change]:
+def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[ValueChange]:
     """Yield the changes in one field of two specifications; one of them may be None."""
-    if not field.compare or (key := KEYS[type(old if new is None else new)][field.name]) is None:
+    if not field.compare or (key := CONFIG_KEYS_BY_FIELD[type(old if new is None else new)][field.name]) is None:
         return
-    before, after = (_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
+    before, after = (_get_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
     if before == after:
         return
     name, translated = (key, None) if isinstance(key, str) else key
     if translated is not None:
         before, after = (None if value is None else translated(value) for value in (before, after))
-    yield from _changes(".".join(filter(None, (path, name))), before, after)
+    yield from _diff_values(".".join(filter(None, (path, name))), before, after)
 
 
-def _default(field: Field[Any]) -> Any:
+def _get_default(field: Field[Any]) -> Any:
     if field.default_factory is not MISSING:
         return field.default_factory()
     return None if field.default is MISSING else field.default
 
 
-def _changes(path: str, before: Any, after: Any) -> Iterator[Change]:
+def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
     one = before if after is None else after
     if before == after:
         return
     if isinstance(one, _Secret):
         yield path, None if before is None else MASK, None if after is None else NEW_MASK
     elif isinstance(one, _CommandLine):
-        yield path, *masked_change(before or "", after or "")
+        yield path, *mask_secrets_in_change(before or "", after or "")
     elif isinstance(one, Mapping):
         before, after = before or {}, after or {}
         for name in {**before, **after}:
-            yield from _changes(f"{path}.{name}" if path else name, before.get(name), after.get(name))
+            yield from _diff_values(f"{path}.{name}" if path else name, before.get(name), after.get(name))
     elif is_dataclass(one):
         for field in fields(one):
-            yield from _of_field(path, field, before, after)
+            yield from _diff_field(path, field, before, after)
     else:
-        yield path, _plain(before), _plain(after)
+        yield path, _to_plain_value(before), _to_plain_value(after)
 
 
-def _plain(value: Any) -> Plain:
+def _to_plain_value(value: Any) -> PlainValue:
     """Return a value that processes of every version can read."""
     if isinstance(value, float):
-        return _number(value)
-    plain: Plain = value.value if isinstance(value, Enum) else value
+        return _simplify_number(value)
+    plain: PlainValue = value.value if isinstance(value, Enum) else value
     return plain
 
 
-def described(changes: Iterable[Change]) -> str:
+def describe_changes(changes: Iterable[ValueChange]) -> str:
     """Return changes as a text for people. Of long values it has only the parts that differ."""
     texts = []
-    for mapping, group in groupby(changes, key=_mapping_of_secrets):
+    for mapping, group in groupby(changes, key=_find_secret_mapping):
         if mapping:
-            names = ", ".join(f"{key.removeprefix(mapping + '.')} {_fate(*values)}" for key, *values in group)
+            names = ", ".join(
+                f"{key.removeprefix(mapping + '.')} {_describe_secret_change(*values)}" for key, *values in group
+            )
             texts.append(f"{mapping}: {names}")
         else:
-            texts += [f"{key}: {_difference(_text(before), _text(after))}" for key, before, after in group]
+            texts += [
+                f"{key}: {_format_difference(_format_value(before), _format_value(after))}"
+                for key, before, after in group
+            ]
     return "; ".join(texts)
 
 
-def _mapping_of_secrets(change: Change) -> str:
+def _find_secret_mapping(change: ValueChange) -> str:
     """Return the key of the mapping that has a changed secret, e.g. `environmentVariables`; empty: it is no secret."""
     key, before, after = change
     return key.rpartition(".")[0] if {before, after} <= {None, MASK, NEW_MASK} else ""
 
 
-def _fate(before: Plain, after: Plain) -> str:
+def _describe_secret_change(before: PlainValue, after: PlainValue) -> str:
     if before is None:
         return "added"
     return "removed" if after is None else "changed"
 
 
-def _text(value: Plain) -> str:
+def _format_value(value: PlainValue) -> str:
     match value:
         case bool():
             return "true" if value else "false"
         case None | "" | ():
             return "not set"
         case (int(), *_):
-            return ranges(int(each) for each in value)
+            return format_ranges(int(each) for each in value)
         case tuple():
             return ", ".join(map(str, value))
         case _:
             text = str(value)
-            return text if text.isprintable() else "".join(map(_printable, text))
+            return text if text.isprintable() else "".join(map(_escape_unprintable, text))
 
 
-def _printable(letter: str) -> str:
-    return letter if letter.isprintable() else letter.encode("unicode_escape").decode()
+def _escape_unprintable(character: str) -> str:
+    return character if character.isprintable() else character.encode("unicode_escape").decode()
 
 
-def ranges(numbers: Iterable[int]) -> str:
+def format_ranges(numbers: Iterable[int]) -> str:
     """Return numbers as a short text: `1-3, 7`."""
     found: list[list[int]] = []
     for number in numbers:
@@ -418,38 +428,38 @@ def ranges(numbers: Iterable[int]) -> str:
     return ", ".join("-".join(map(str, each)) for each in found)
 
 
-def _difference(before: str, after: str) -> str:
-    if max(len(before), len(after)) > _WHOLE:
-        before, after = _differing_parts(before, after)
+def _format_difference(before: str, after: str) -> str:
+    if max(len(before), len(after)) > _MAX_UNABRIDGED_LENGTH:
+        before, after = _abridge_equal_parts(before, after)
     return f"{before} -> {after}"
 
 
-def _differing_parts(before: str, after: str) -> tuple[str, str]:
+def _abridge_equal_parts(before: str, after: str) -> tuple[str, str]:
     """Return two texts without most of their equal parts. The name of an option stays before its value."""
-    old, new = _PARTS.findall(before), _PARTS.findall(after)
-    shown = ["", ""]
+    old, new = _TEXT_PART_PATTERN.findall(before), _TEXT_PART_PATTERN.findall(after)
+    abridged = ["", ""]
     for tag, start, end, new_start, new_end in SequenceMatcher(None, old, new).get_opcodes():
         parts = "".join(old[start:end]), "".join(new[new_start:new_end])
-        if tag == "equal" and len(parts[0]) > _KEPT:
+        if tag == "equal" and len(parts[0]) > _MAX_EQUAL_PART_LENGTH:
             space = " " if start and old[start].isspace() else ""
             # A space, or nothing, follows a complete word.
             is_begun = "".join((*old[end : end + 1], *new[new_end : new_end + 1])).strip()
-            parts = (space + (_context(old[start:end]) if is_begun else "…"),) * 2
-        shown = [text + part for text, part in zip(shown, parts, strict=True)]
-    before, after = (text.replace("… …", "…") for text in shown)
-    return _beginning(before), _beginning(after)
+            parts = (space + (_extract_context(old[start:end]) if is_begun else "…"),) * 2
+        abridged = [text + part for text, part in zip(abridged, parts, strict=True)]
+    before, after = (text.replace("… …", "…") for text in abridged)
+    return _truncate_text(before), _truncate_text(after)
 
 
-def _beginning(text: str) -> str:
-    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]}…"
+def _truncate_text(text: str) -> str:
+    return text if len(text) <= _MAX_TEXT_LENGTH else f"{text[:_MAX_TEXT_LENGTH]}…"
 
 
-def _context(equal: Sequence[str]) -> str:
+def _extract_context(equal: Sequence[str]) -> str:
     """Return the end of equal parts that helps to understand the difference behind them: `… --db postgres:/`."""
     word = next((at for at in range(len(equal), 0, -1) if equal[at - 1].isspace()), 0)
     option = word - 2 if word > 1 and equal[word - 2].startswith("-") else word
     begun = "".join(equal[word:])
-    if len(begun) > _KEPT:
+    if len(begun) > _MAX_EQUAL_PART_LENGTH:
         begun = "…"
         if option == word:
             return begun

@@ -9,88 +9,88 @@ from typing import Final
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep
 from quaestor_actors.core.configuration import Configuration
 
-SAVED: Final = "the files were saved"
-"""How a configuration has come that the file watch found."""
+FILES_SAVED_ORIGIN: Final = "the files were saved"
+"""The `HistoryEntry.how` of a configuration that the file watch found."""
 
 
-class Result(StrEnum):
+class ConfigurationOutcome(StrEnum):
     """How a configuration has turned out."""
 
     TRIAL = "on_trial"
     CANARY = "canary"
-    """Some members have proven it, and the others wait for a person."""
+    """Some members have proven the configuration, and the others wait for an operator."""
     GOOD = "good"
     ROLLED_BACK = "rolled_back"
-    """It failed, and the last good one came back."""
+    """The configuration failed, and the last good one was restored."""
     PAUSED = "paused"
-    """It failed, and waits for a person. The members that it has reached keep it."""
+    """The configuration failed, and waits for an operator. The members that it has reached keep it."""
     REPLACED = "replaced"
-    """The next one came before the end of its trial."""
+    """The next configuration came before the end of this one's trial."""
     ABORTED = "aborted"
-    """A person has ended its trial, and the last good one came back."""
+    """An operator has ended the trial, and the last good configuration was restored."""
 
 
-_TAKEN_BACK: Final = frozenset({Result.ROLLED_BACK, Result.ABORTED})
+_REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class HistoryEntry:
     """A configuration that was in force, or on trial."""
 
     number: int
-    """1, 2, ..."""
+    """The number of the configuration in the history, from 1."""
     at: float
-    """Seconds since the epoch."""
+    """When the configuration was applied, in seconds since the epoch."""
     by: str
     """The name of the user."""
     how: str
-    """The way in which it came, for people: `launched`, `the file was saved`, `rollback to 5`."""
+    """How the configuration was applied, in words: `launched`, `the file was saved`, `rollback to 5`."""
     configuration: Configuration
     actions: tuple[str, ...] = ()
-    """The changes that it made, for people, without secrets."""
+    """The changes that the configuration made, in words and without secrets."""
     former: int | None = None
-    """The last good one when it began; None: there was none."""
+    """The number of the last good configuration when this one began; None: there was none."""
     canary: Canary | None = None
-    """How many members of each changed agent have it until a person decides; None: all members get it."""
-    result: Result = Result.TRIAL
+    """How many members of each changed agent get the configuration until an operator decides; None: all."""
+    result: ConfigurationOutcome = ConfigurationOutcome.TRIAL
     reason: str = ""
-    """Why it has this result, for people."""
+    """Why the configuration has this result, in words."""
     judged_at: float | None = None
-    """None: it is on trial."""
+    """When the configuration got its result; None: it is on trial."""
     set_aside: int | None = None
-    """The configuration of the files, if a person has gone back from it to this one; None: the files have this one."""
+    """The number of the files' configuration, if an operator rolled back from it; None: the files have this one."""
     steps: tuple[ChangeStep, ...] | None = None
-    """Its steps before the commit; None: version 0.2.0 has written it."""
+    """The steps of the change before the commit; None: version 0.2.0 has written the entry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Past:
-    """The entries of a cluster, the oldest first."""
+class ConfigurationHistory:
+    """The history entries of a cluster, the oldest first."""
 
-    entries: tuple[Entry, ...] = ()
-    unreadable: tuple[str, ...] = ()
-    """Damaged files among them, each with the reason."""
+    entries: tuple[HistoryEntry, ...] = ()
+    unreadable_files: tuple[str, ...] = ()
+    """The damaged files of the history, each with the reason."""
 
-    def entry(self, number: int) -> Entry | None:
+    def find_entry(self, number: int) -> HistoryEntry | None:
         """Return the entry of a number; None: there is none, or it was removed as too old."""
         return next((each for each in self.entries if each.number == number), None)
 
     @property
-    def last_good(self) -> Entry | None:
+    def last_good(self) -> HistoryEntry | None:
         """The entry to which a failed change goes back; None: none was proven yet."""
-        return next((each for each in reversed(self.entries) if each.result is Result.GOOD), None)
+        return next((each for each in reversed(self.entries) if each.result is ConfigurationOutcome.GOOD), None)
 
     @property
-    def good_before(self) -> Entry | None:
+    def previous_good(self) -> HistoryEntry | None:
         """The last good entry before the one in force; None: there is none, or it was removed as too old."""
-        present = self.in_force
-        return None if present is None or present.former is None else self.entry(present.former)
+        current = self.in_force
+        return None if current is None or current.former is None else self.find_entry(current.former)
 
     @property
-    def in_force(self) -> Entry | None:
+    def in_force(self) -> HistoryEntry | None:
         """The entry with which the cluster runs, or which is on trial there; None: there is none.
 
         It follows from the results. So one written file changes both, and a kill leaves no contradiction.
         """
         latest = self.entries[-1] if self.entries else None
-        return self.last_good if latest is not None and latest.result in _TAKEN_BACK else latest
+        return self.last_good if latest is not None and latest.result in _REVERTED_OUTCOMES else latest

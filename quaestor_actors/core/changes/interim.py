@@ -5,26 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from quaestor_actors.core.changes.verdict import Change
+from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 
-def merge(new: ClusterSpec, change: Change | None) -> ClusterSpec:
+def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
     """Return the specification that runs now. Additions are in it; what stops or replaces anything else is not yet.
 
     An agent has its new values here. Its supervisor gets the last good ones, too: see `core.agent.trial`.
     """
-    if change is None or (old := change.former) is None:
+    if change is None or (old := change.previous_spec) is None:
         return new
-    before, after = by_type(old.agents), by_type(new.agents)
+    before, after = index_by_type(old.agents), index_by_type(new.agents)
     agents = (_merge_agent(before.get(name), after.get(name)) for name in after | before)
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,
         agents=tuple(agent for agent in agents if agent is not None),
         actors=tuple(actors.values()),
-        static_agents=tuple(by_type((*new.static_agents, *old.static_agents)).values()),
-        balancer=new.balancer if _is_needed(old.balancer, new.balancer) else old.balancer,
+        static_agents=tuple(index_by_type((*new.static_agents, *old.static_agents)).values()),
+        balancer=new.balancer if _is_new_balancer_needed(old.balancer, new.balancer) else old.balancer,
         stores=new.stores or old.stores,
         metrics=old.metrics or new.metrics,
         api=old.api or new.api,
@@ -33,7 +33,7 @@ def merge(new: ClusterSpec, change: Change | None) -> ClusterSpec:
     )
 
 
-def by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     """Return agents by their types, in their order."""
     return {agent.agent_type: agent for agent in agents}
 
@@ -50,7 +50,7 @@ def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | No
     if new is None or waits_for_commit(old, new):
         return old
     if old is None:
-        # Its failure fails the change, and must not end the cluster.
+        # Its failure fails the change, and must not stop the cluster.
         return replace(new, essential=False, significant=False)
     is_fewer = old.floating is not None and old.process_count > new.process_count
     return replace(
@@ -66,7 +66,7 @@ def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | No
     )
 
 
-def _is_needed(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
+def _is_new_balancer_needed(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
     """Return whether new members may need the new balancer to serve, or to be offered."""
     if old is None or new is None:
         return old is None

@@ -5,39 +5,39 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from quaestor_actors.core.changes.interim import by_type
+from quaestor_actors.core.changes.interim import index_by_type
 from quaestor_actors.core.changes.order import add_dependencies, build_graph
-from quaestor_actors.core.changes.progress import Progress
+from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import StepKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 LateRuns = Mapping[str, tuple[AgentSpec, ...]]
-"""By one-off step: its specification, and those of the agents that it depends on."""
+"""For each one-off step that still runs: its specification, and those of the agents that it depends on."""
 
 
-def find(progress: Progress, given_up: ClusterSpec, cluster: ClusterAgents) -> LateRuns:
+def find_late_runs(progress: ChangeProgress, abandoned_spec: ClusterSpec, cluster: ClusterAgents) -> LateRuns:
     """Return the steps that are running for a change, whose specification is no longer wanted."""
     steps = (name for step in progress.change.steps if step.kind is StepKind.RUN for name in step.agents)
     if not (
         running := [name for name in steps if name in progress.stages and cluster.agents[name].report.has_processes]
     ):
         return {}
-    agents = by_type(each for each in given_up.agents if not each.is_builtin_balancer)
+    agents = index_by_type(each for each in abandoned_spec.agents if not each.is_builtin_balancer)
     graph = build_graph(agents)
     return {step: tuple(agents[name] for name in sorted(add_dependencies(graph, [step]))) for step in running}
 
 
-def keep_running(runs: LateRuns, cluster: ClusterAgents) -> LateRuns:
-    """Return those that have not ended."""
+def select_still_running(runs: LateRuns, cluster: ClusterAgents) -> LateRuns:
+    """Return the late runs that have not ended."""
     return {step: agents for step, agents in runs.items() if cluster.agents[step].report.has_processes is not False}
 
 
-def add_to(spec: ClusterSpec, runs: LateRuns) -> ClusterSpec:
+def add_agents_to_spec(spec: ClusterSpec, runs: LateRuns) -> ClusterSpec:
     """Return a specification with the agents that the runs need."""
     if not runs:
         return spec
-    known, needed = by_type(spec.agents), by_type(_list_agents(runs))
+    known, needed = index_by_type(spec.agents), index_by_type(_list_agents(runs))
     extra = (replace(each, depends_on=(), essential=False) for name, each in needed.items() if name not in known)
     return replace(spec, agents=(*spec.agents, *extra))
 
@@ -46,6 +46,6 @@ def _list_agents(runs: LateRuns) -> Iterable[AgentSpec]:
     return (agent for agents in runs.values() for agent in agents)
 
 
-def find_held(runs: LateRuns) -> dict[str, str]:
+def find_blocked_agents(runs: LateRuns) -> dict[str, str]:
     """Return the agents whose members must neither start nor be replaced yet, each with the reason."""
     return {each.agent_type: f"{step} has not finished its run" for step, agents in runs.items() for each in agents}

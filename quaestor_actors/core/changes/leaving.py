@@ -6,56 +6,62 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from quaestor_actors.core.changes.conflicts import pair_renamed
-from quaestor_actors.core.changes.interim import by_type
+from quaestor_actors.core.changes.interim import index_by_type
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Leaving:
-    """The agents that a root keeps in mind after a change has removed them."""
+class LeavingAgents:
+    """The agents that the root still tracks after a change has removed them."""
 
     jobs: tuple[AgentSpec, ...] = ()
-    """Without their schedules."""
-    renamed: frozenset[tuple[str, str]] = frozenset()
-    """Two agents that may use the same data."""
+    """The removed jobs, without their schedules."""
+    renamed_pairs: frozenset[tuple[str, str]] = frozenset()
+    """The pairs of agents that may use the same data."""
 
-    def add_to(self, spec: ClusterSpec) -> ClusterSpec:
-        """Return a specification with the jobs."""
+    def add_jobs_to_spec(self, spec: ClusterSpec) -> ClusterSpec:
+        """Return a specification with the removed jobs added."""
         return replace(spec, agents=(*spec.agents, *self.jobs)) if self.jobs else spec
 
 
-def note(before: Leaving, previous: Iterable[AgentSpec], running: ClusterSpec, wanted: ClusterSpec) -> Leaving:
+def update_leaving_agents(
+    before: LeavingAgents, previous: Iterable[AgentSpec], running: ClusterSpec, wanted: ClusterSpec
+) -> LeavingAgents:
     """Return the agents that leave after a new specification has come.
 
     Args:
-        before: so far.
+        before: the agents that were leaving so far.
         previous: the agents that were wanted or kept until now.
         running: what the cluster runs now.
         wanted: what it runs after the commit.
     """
-    old, kept, new = by_type(previous), by_type(running.agents), by_type(wanted.agents)
+    old, kept, new = index_by_type(previous), index_by_type(running.agents), index_by_type(wanted.agents)
     removed = [agent for name, agent in old.items() if name not in new]
     jobs = [
         replace(agent, job=replace(agent.job, schedule=None), depends_on=())
-        for agent in by_type((*before.jobs, *removed)).values()
+        for agent in index_by_type((*before.jobs, *removed)).values()
         if agent.job is not None and agent.agent_type not in kept
     ]
     pairs = pair_renamed((agent for name, agent in new.items() if name not in old), removed)
-    return Leaving(jobs=tuple(jobs), renamed=before.renamed | {(a.agent_type, b.agent_type) for a, b in pairs})
+    return LeavingAgents(
+        jobs=tuple(jobs), renamed_pairs=before.renamed_pairs | {(a.agent_type, b.agent_type) for a, b in pairs}
+    )
 
 
-def forget_jobs(before: Leaving, finished: Container[str]) -> Leaving:
+def forget_jobs(before: LeavingAgents, finished: Container[str]) -> LeavingAgents:
     """Forget the jobs that neither run nor will."""
     return replace(before, jobs=tuple(job for job in before.jobs if job.agent_type not in finished))
 
 
-def forget_renamed(before: Leaving, supervised: Container[str]) -> Leaving:
+def forget_renamed(before: LeavingAgents, supervised: Container[str]) -> LeavingAgents:
     """Forget the agents that have no supervisor any more."""
-    return replace(before, renamed=frozenset(two for two in before.renamed if all(name in supervised for name in two)))
+    return replace(
+        before, renamed_pairs=frozenset(two for two in before.renamed_pairs if all(name in supervised for name in two))
+    )
 
 
-def find_awaited(leaving: Leaving, cluster: ClusterAgents) -> Mapping[str, str]:
+def find_start_blockers(leaving: LeavingAgents, cluster: ClusterAgents) -> Mapping[str, str]:
     """Return the agents that must not start yet, each with the one that has to stop first."""
 
     def has_processes(name: str) -> bool | None:
@@ -63,5 +69,5 @@ def find_awaited(leaving: Leaving, cluster: ClusterAgents) -> Mapping[str, str]:
         return cluster.agents[name].report.has_processes if name in cluster.agents else None
 
     # In a fixed order: another answer is another plan for the agent, whose report leads here again.
-    pairs = (each for first, second in sorted(leaving.renamed) for each in ((first, second), (second, first)))
+    pairs = (each for first, second in sorted(leaving.renamed_pairs) for each in ((first, second), (second, first)))
     return {name: other for name, other in pairs if not has_processes(name) and has_processes(other) is not False}

@@ -7,13 +7,13 @@ from collections.abc import Set as AbstractSet
 from enum import IntEnum
 from graphlib import TopologicalSorter
 
-from quaestor_actors.core.changes.conflicts import Conflict
+from quaestor_actors.core.changes.conflicts import MemberConflict
 from quaestor_actors.core.changes.verdict import ChangeStep, StepKind
 from quaestor_actors.core.spec import AgentSpec
 
 
-class Risk(IntEnum):
-    """What the trial of an agent costs clients. Agents with a lower one come first."""
+class TrialRisk(IntEnum):
+    """What the trial of an agent costs clients. Agents with a lower risk come first."""
 
     ONE_OFF = 0
     NONE = 1
@@ -22,29 +22,29 @@ class Risk(IntEnum):
 
 def order_steps(
     agents: Mapping[str, AgentSpec],
-    risks: Mapping[str, Risk],
+    risks: Mapping[str, TrialRisk],
     replaced: AbstractSet[str],
-    conflicts: Sequence[Conflict],
+    conflicts: Sequence[MemberConflict],
 ) -> tuple[ChangeStep, ...]:
     """Return the steps before the commit. An agent comes after all that it depends on, also through unchanged ones.
 
     Args:
-        agents: all of the new configuration.
-        risks: of those that have something to prove.
-        replaced: those of them whose members get other processes.
+        agents: all agents of the new configuration.
+        risks: the risk of each agent that has something to prove.
+        replaced: the agents among these whose members get other processes.
         conflicts: the members that stop early.
     """
     graph = build_graph(agents)
-    urgent = add_dependencies(graph, [name for name, risk in risks.items() if risk is Risk.ONE_OFF])
+    urgent = add_dependencies(graph, [name for name, risk in risks.items() if risk is TrialRisk.ONE_OFF])
     proofs = [
         ChangeStep(
-            kind=StepKind.RUN if risks[names[0]] is Risk.ONE_OFF else StepKind.PROVE,
+            kind=StepKind.RUN if risks[names[0]] is TrialRisk.ONE_OFF else StepKind.PROVE,
             agents=names,
             released=tuple(dict.fromkeys(each.member for each in conflicts if each.agent in names)),
         )
-        for names in _group(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
+        for names in _group_by_rank(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
     ]
-    replacements = _group(graph, {name: (False, risks[name]) for name in replaced})
+    replacements = _group_by_rank(graph, {name: (False, risks[name]) for name in replaced})
     return (*proofs, *(ChangeStep(kind=StepKind.REPLACE, agents=names) for names in replacements))
 
 
@@ -63,12 +63,14 @@ def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[st
     return found
 
 
-def _group(graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, Risk]]) -> Iterator[tuple[str, ...]]:
-    """Yield the agents with a rank that go together: of all whose dependencies are done, those with the lowest."""
+def _group_by_rank(
+    graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, TrialRisk]]
+) -> Iterator[tuple[str, ...]]:
+    """Yield the ranked agents in groups: each has the lowest rank among those whose dependencies are done."""
     places = {name: place for place, name in enumerate(graph)}
     sorter = TopologicalSorter(graph)
     sorter.prepare()
-    ready: dict[tuple[bool, Risk], list[str]] = {}
+    ready: dict[tuple[bool, TrialRisk], list[str]] = {}
     while sorter.is_active():
         while found := sorter.get_ready():
             for name in found:

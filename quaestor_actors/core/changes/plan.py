@@ -6,17 +6,17 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from quaestor_actors.core.agent.launch import STARTED_WITH, fingerprints
-from quaestor_actors.core.changes.differences import Change, described, differences, ranges
-from quaestor_actors.core.crossing import Crossing
-from quaestor_actors.core.etcd.agent import find_etcd_agent, find_kept_etcd, has_other_members, read_flags
-from quaestor_actors.core.etcd.majority import majority_of, names
+from quaestor_actors.core.agent.launch import LAUNCH_FIELDS, compute_fingerprints
+from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
+from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, has_other_members, read_flags
+from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.core.tree.user_actor_hosts import actors_here
+from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
+from quaestor_actors.core.wire_message import WireMessage
 
-_FIXED: Final = {
+_IMMUTABLE_SETTINGS: Final = {
     "host": "the name of this host",
     "hosts": "hosts",
     "allowed_networks": "allowedNetworks",
@@ -24,33 +24,33 @@ _FIXED: Final = {
 }
 """Settings that cannot change while the cluster runs: their fields, and their names for people."""
 
-CANARY: Final = "canary"
+CANARY_SUBJECT: Final = "canary"
 """The subject of the action that gives the configuration on trial another number of canaries."""
 
-_LISTED: Final = 3
-"""As many members that change alike have a line for each."""
+_MAX_LISTED_MEMBERS: Final = 3
+"""The number of members that change alike up to which each has a line of its own."""
 
-_WHY_FIXED: Final = "its actors were started with that; stop it on this host, and start it again"
+_IMMUTABLE_REASON: Final = "its actors were started with that; stop it on this host, and start it again"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Action(Crossing):
-    """One change."""
+class PlanAction(WireMessage):
+    """One action of a plan: what starts, stops, is replaced or changes."""
 
     subject: str
     """An agent, a member, a user actor, the balancer, the registry or the cluster."""
     verb: str
     """`start`, `stop`, `replace` (another process in its place), or `change` (nothing stops)."""
     detail: str
-    """The reason, for people: the values that change. It goes into logs, so it contains no secrets."""
-    changes: tuple[Change, ...] = ()
-    """The same for programs, complete, and without secrets, too."""
+    """A readable description of the values that change. It goes into logs, so it contains no secrets."""
+    changes: tuple[ValueChange, ...] = ()
+    """The values that change, for programs: complete, and also without secrets."""
     step: int = 0
-    """The step of the change in which it begins, from 1; 0: it happens at once."""
+    """The step of the change in which the action begins, from 1; 0: it happens at once."""
     effect: str = ""
-    """What clients or data notice of it, for people."""
+    """What clients or data notice of the action, in words."""
     has_gap: bool = False
-    """A process that serves stops before the next one serves."""
+    """Whether a serving process stops before the next one serves."""
 
     def __str__(self) -> str:
         """Return a line for people."""
@@ -59,108 +59,114 @@ class Action(Crossing):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan(Crossing):
-    """All changes, or why the cluster refuses them."""
+class ChangePlan(WireMessage):
+    """All actions of a change, or why the cluster refuses it."""
 
-    actions: tuple[Action, ...] = ()
+    actions: tuple[PlanAction, ...] = ()
     refusal: str | None = None
-    """None: the cluster can carry out the plan."""
+    """Why the cluster refuses the plan; None: it can carry the plan out."""
     steps: tuple[str, ...] = ()
     """The steps in their order, for people; none: all actions happen at once."""
     digest: str = ""
-    """Stands for both configurations and all actions; empty: the host is of an earlier version."""
+    """A digest of both configurations and all actions; empty: the host is of an earlier version."""
 
 
-def diff(old: ClusterSpec, new: ClusterSpec) -> Plan:
+def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     """Return the changes from one specification to another."""
-    if (refusal := _refusal(old, new)) is not None:
-        return Plan(refusal=refusal)
-    new = in_former_order(old, new)
+    if (refusal := _explain_refusal(old, new)) is not None:
+        return ChangePlan(refusal=refusal)
+    new = with_previous_order(old, new)
     actions = []
-    settings = differences(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
-    if settings := (*settings, *_order_of_agents(old, new)):
-        actions.append(_changing(new.name, "change", settings))
+    settings = diff_specs(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
+    if settings := (*settings, *_diff_agent_order(old, new)):
+        actions.append(_build_action(new.name, "change", settings))
     before = {agent.agent_type: agent for agent in old.agents if not agent.is_builtin_balancer}
     after = {agent.agent_type: agent for agent in new.agents if not agent.is_builtin_balancer}
     for name, agent in before.items():
-        actions.extend(_removed(agent) if name not in after else _kept(agent, after[name]))
+        actions.extend(_plan_removed_agent(agent) if name not in after else _plan_kept_agent(agent, after[name]))
     for name, agent in after.items():
         if name not in before:
-            actions.append(Action(subject=name, verb="start", detail=f"{_count(agent)}, added"))
-    actions.extend(_actors(actors_here(old), actors_here(new)))
-    actions.extend(_balancer(old.balancer, new.balancer))
+            actions.append(PlanAction(subject=name, verb="start", detail=f"{_describe_member_count(agent)}, added"))
+    actions.extend(_plan_actors(select_local_actors(old), select_local_actors(new)))
+    actions.extend(_plan_balancer(old.balancer, new.balancer))
     if old.stores != new.stores:
-        actions.append(_changing("registry", "replace", differences(old, new, only={"stores"})))
+        actions.append(_build_action("registry", "replace", diff_specs(old, new, only={"stores"})))
     if old.static_agents != new.static_agents:
-        changes = differences(old, new, only={"static_agents"})
-        actions.append(_changing("registry", "change", changes, why="the services outside of the cluster"))
-    return Plan(actions=tuple(actions))
+        changes = diff_specs(old, new, only={"static_agents"})
+        actions.append(_build_action("registry", "change", changes, why="the services outside of the cluster"))
+    return ChangePlan(actions=tuple(actions))
 
 
-def in_former_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+def with_previous_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     """Return the new specification, where the same variables and limits of an agent have the order of the old one.
 
     The order is part of a member's fingerprint, but no reason to replace the member.
     """
-    former = {agent.agent_type: agent for agent in old.agents}
-    return replace(new, agents=tuple(_in_order_of(former.get(agent.agent_type, agent), agent) for agent in new.agents))
+    previous = {agent.agent_type: agent for agent in old.agents}
+    return replace(
+        new, agents=tuple(_with_order_from(previous.get(agent.agent_type, agent), agent) for agent in new.agents)
+    )
 
 
-def _in_order_of(old: AgentSpec, new: AgentSpec) -> AgentSpec:
+def _with_order_from(old: AgentSpec, new: AgentSpec) -> AgentSpec:
     environment = old.environment if dict(old.environment) == dict(new.environment) else new.environment
     return replace(
         new, environment=environment, rlimits=old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
     )
 
 
-def summed_up(actions: Iterable[Action]) -> tuple[Action, ...]:
+def summarize_actions(actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
     """Return actions for people: one for all members of an agent that change alike, if there are more than a few."""
-    alike: dict[tuple[str, str, str, str], list[Action]] = {}
+    alike: dict[tuple[str, str, str, str], list[PlanAction]] = {}
     for action in actions:
         agent, _, number = action.subject.rpartition("/")
         alike.setdefault((agent or number, action.verb, action.detail, action.effect), []).append(action)
     return tuple(
         each
         for (agent, *_), group in alike.items()
-        for each in ([_of_members(agent, group)] if len(group) > _LISTED else group)
+        for each in ([_merge_member_actions(agent, group)] if len(group) > _MAX_LISTED_MEMBERS else group)
     )
 
 
-def _of_members(agent: str, group: Sequence[Action]) -> Action:
-    numbers = ranges(sorted(int(action.subject.rpartition("/")[2]) for action in group))
+def _merge_member_actions(agent: str, group: Sequence[PlanAction]) -> PlanAction:
+    numbers = format_ranges(sorted(int(action.subject.rpartition("/")[2]) for action in group))
     return replace(group[0], subject=f"{agent}/{numbers} ({len(group)} members)")
 
 
-def former_agents(old: ClusterSpec, new: ClusterSpec, former: Iterable[AgentSpec] = ()) -> tuple[AgentSpec, ...]:
+def list_removed_agents(
+    old: ClusterSpec, new: ClusterSpec, previous: Iterable[AgentSpec] = ()
+) -> tuple[AgentSpec, ...]:
     """Return the agents that are no longer configured. Their members end whatever `clusterShutdownAction` says.
 
     Args:
-        old: the former specification.
-        new: the present specification.
-        former: the result of this function for the change before.
+        old: the previous specification.
+        new: the current specification.
+        previous: the result of this function for the change before.
     """
-    known = {each.agent_type: each for each in (*former, *old.agents) if not each.is_builtin_balancer}
+    known = {each.agent_type: each for each in (*previous, *old.agents) if not each.is_builtin_balancer}
     for each in new.agents:
         known.pop(each.agent_type, None)
     return tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in known.values())
 
 
-def without_survivors(spec: ClusterSpec) -> ClusterSpec:
+def with_all_members_killed(spec: ClusterSpec) -> ClusterSpec:
     """Return the specification in which every member ends with the cluster."""
     agents = tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in spec.agents)
     return replace(spec, agents=agents)
 
 
-def _refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
+def _explain_refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
     """Return why a running cluster cannot change to a specification; None: it can."""
     if old.name != new.name:
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
-    if not lacks_nothing_new(old, new):
+    if not has_no_new_missing_prerequisite(old, new):
         return "; ".join(new.lacks)
-    before, after = _without_capabilities(old), _without_capabilities(new)
-    if fixed := [name for field, name in _FIXED.items() if getattr(before, field) != getattr(after, field)]:
-        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_FIXED}"
-    if old.hosts and _floats(old) and _floats(new) and _is_another_store(old, new):
+    before, after = _strip_capabilities(old), _strip_capabilities(new)
+    if fixed := [
+        name for field, name in _IMMUTABLE_SETTINGS.items() if getattr(before, field) != getattr(after, field)
+    ]:
+        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_IMMUTABLE_REASON}"
+    if old.hosts and _has_floating_agents(old) and _has_floating_agents(new) and _is_another_store(old, new):
         return (
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
@@ -173,7 +179,7 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
     before, after = find_etcd_agent(old), find_etcd_agent(new)
     if before is None or after is None or not (before.process_count and after.process_count):
         return None
-    is_kept = find_kept_etcd(old) is not None or find_kept_etcd(new) is not None
+    is_kept = find_managed_etcd(old) is not None or find_managed_etcd(new) is not None
     first, second = (read_flags(each).get("data-dir", "default.etcd") for each in (before, after))
     if not is_kept or has_other_members(before) or first == second:
         return None
@@ -184,23 +190,24 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
 
 
 def _refuse_other_etcd_hosts(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Refuse to stop so many members of the cluster's etcd that the rest cannot pass the data on."""
+    """Refuse a change after which too few members of the cluster's etcd are left to pass the data on."""
     before, after = (() if (agent := find_etcd_agent(spec)) is None else agent.hosts for spec in (old, new))
     staying = [host for host in before if host in after]
-    if not before or not after or len(staying) >= majority_of(len(before)):
+    if not before or not after or len(staying) >= compute_majority(len(before)):
         return None
     return (
-        f"etcd on {names(before)} would lose its majority, and {names(after)} could not continue with its data; "
+        f"etcd on {format_address_list(before)} would lose its majority, and {format_address_list(after)} "
+        "could not continue with its data; "
         "first add hosts to its list, then remove one at a time (docs/etcd.md#etcd-on-several-hosts)"
     )
 
 
-def _without_capabilities(spec: ClusterSpec) -> ClusterSpec:
+def _strip_capabilities(spec: ClusterSpec) -> ClusterSpec:
     # No process was started with them: they only decide on which hosts user actors run.
     return replace(spec, hosts=tuple(replace(host, capabilities=()) for host in spec.hosts))
 
 
-def _floats(spec: ClusterSpec) -> bool:
+def _has_floating_agents(spec: ClusterSpec) -> bool:
     return any(agent.floating is not None for agent in spec.agents)
 
 
@@ -209,88 +216,94 @@ def _is_another_store(old: ClusterSpec, new: ClusterSpec) -> bool:
     return not before & after
 
 
-def _count(agent: AgentSpec) -> str:
+def _describe_member_count(agent: AgentSpec) -> str:
     if agent.job is not None:
         return f"a job, with the schedule {agent.job.schedule or 'manual'}"
     members = "1 member" if agent.process_count == 1 else f"{agent.process_count} members"
     return members if agent.floating is None else f"{members} on all hosts together"
 
 
-def _removed(agent: AgentSpec) -> list[Action]:
-    return [Action(subject=agent.agent_type, verb="stop", detail=f"{_count(agent)}, no longer configured")]
+def _plan_removed_agent(agent: AgentSpec) -> list[PlanAction]:
+    return [
+        PlanAction(
+            subject=agent.agent_type, verb="stop", detail=f"{_describe_member_count(agent)}, no longer configured"
+        )
+    ]
 
 
-def _kept(old: AgentSpec, new: AgentSpec) -> list[Action]:
+def _plan_kept_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     if old.floating is not None and new.floating is not None:
         # The coordinator decides which members run here; only the highest number comes from the configuration.
         numbers = tuple(number for number in old.numbers or () if number <= new.process_count)
         new = replace(new, numbers=numbers, tokens=tuple(token for each in numbers if (token := old.token(each))))
-    before, after = fingerprints(old), fingerprints(new)
+    before, after = compute_fingerprints(old), compute_fingerprints(new)
     # The count of a floating agent is part of `floating`.
-    count = differences(old, new, only={"process_count"} if new.floating is None else ())
-    ports, started_with = differences(old, new, only={"ports"}), differences(old, new, only=STARTED_WITH - {"ports"})
-    settings = differences(old, new, without=STARTED_WITH | {"process_count"})
+    count = diff_specs(old, new, only={"process_count"} if new.floating is None else ())
+    ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=LAUNCH_FIELDS - {"ports"})
+    settings = diff_specs(old, new, without=LAUNCH_FIELDS | {"process_count"})
     replaced = [
-        _changing(
+        _build_action(
             name,
             "replace" if new.job is None else "change",
-            (*started_with, *(ports if _port(old, number) != _port(new, number) else ())),
+            (*started_with, *(ports if _get_port(old, number) != _get_port(new, number) else ())),
         )
         for name, number in new.members.items()
         if name in before and before[name] != after[name]
     ]
-    actions = [_changing(name, "stop", count, why="no longer configured") for name in before if name not in after]
-    actions += [_changing(name, "start", count, why="added") for name in after if name not in before]
+    actions = [_build_action(name, "stop", count, why="no longer configured") for name in before if name not in after]
+    actions += [_build_action(name, "start", count, why="added") for name in after if name not in before]
     if not replaced:
         # Members that start later, by hand or after a move to this host, start with the new values.
         settings = (*started_with, *(() if actions else ports), *settings)
     actions += replaced
     if settings:
-        actions.append(_changing(new.agent_type, "change", settings))
+        actions.append(_build_action(new.agent_type, "change", settings))
     return actions
 
 
-def _port(agent: AgentSpec, number: int) -> int | None:
+def _get_port(agent: AgentSpec, number: int) -> int | None:
     return agent.ports[number - 1] if agent.ports else None
 
 
-def _order_of_agents(old: ClusterSpec, new: ClusterSpec) -> tuple[Change, ...]:
+def _diff_agent_order(old: ClusterSpec, new: ClusterSpec) -> tuple[ValueChange, ...]:
     """Return the change of the order in which agents restart with each other, if it matters."""
     before, after = ([agent.agent_type for agent in spec.agents] for spec in (old, new))
     orders = tuple(name for name in before if name in after), tuple(name for name in after if name in before)
     return () if new.strategy is not Strategy.REST_FOR_ONE or orders[0] == orders[1] else (("agents", *orders),)
 
 
-def _changing(subject: str, verb: str, changes: tuple[Change, ...], *, why: str = "") -> Action:
-    detail = "; ".join(filter(None, (why, described(changes))))
-    return Action(subject=subject, verb=verb, detail=detail, changes=changes)
+def _build_action(subject: str, operation: str, changes: tuple[ValueChange, ...], *, why: str = "") -> PlanAction:
+    detail = "; ".join(filter(None, (why, describe_changes(changes))))
+    return PlanAction(subject=subject, verb=operation, detail=detail, changes=changes)
 
 
-def _actors(old: Mapping[str, ActorSpec], new: Mapping[str, ActorSpec]) -> list[Action]:
+def _plan_actors(old: Mapping[str, ActorSpec], new: Mapping[str, ActorSpec]) -> list[PlanAction]:
     actions = [
-        Action(subject=name, verb="stop", detail="actor, no longer configured here") for name in old if name not in new
+        PlanAction(subject=name, verb="stop", detail="actor, no longer configured here")
+        for name in old
+        if name not in new
     ]
     for name, actor in new.items():
         if name not in old:
-            actions.append(Action(subject=name, verb="start", detail="actor, added"))
-        elif changes := differences(old[name], actor):
-            verb = "change" if actor.made_of == old[name].made_of else "replace"
-            action = _changing(name, verb, changes)
+            actions.append(PlanAction(subject=name, verb="start", detail="actor, added"))
+        elif changes := diff_specs(old[name], actor):
+            operation = "change" if actor.made_of == old[name].made_of else "replace"
+            action = _build_action(name, operation, changes)
             actions.append(replace(action, detail=f"actor, {action.detail}"))
     return actions
 
 
-def _balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[Action]:
+def _plan_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[PlanAction]:
     if old == new:
         return []
     if new is None:
-        return [Action(subject="balancer", verb="stop", detail="no longer configured")]
+        return [PlanAction(subject="balancer", verb="stop", detail="no longer configured")]
     if old is None:
-        return [Action(subject="balancer", verb="start", detail="added")]
-    return [_changing("balancer", "replace", differences(old, new))]
+        return [PlanAction(subject="balancer", verb="start", detail="added")]
+    return [_build_action("balancer", "replace", diff_specs(old, new))]
 
 
-def lacks_nothing_new(running: ClusterSpec, changed: ClusterSpec) -> bool:
+def has_no_new_missing_prerequisite(running: ClusterSpec, changed: ClusterSpec) -> bool:
     """Return whether everything that this machine lacks is part of the running configuration, too.
 
     A typing error in a changed file must not reach the running cluster. But a disk that is not mounted must not prevent
@@ -300,9 +313,9 @@ def lacks_nothing_new(running: ClusterSpec, changed: ClusterSpec) -> bool:
         running: the specification of the running cluster.
         changed: the new specification. Its field `lacks` lists the files, programs and users that are missing.
     """
-    known = set(_outside_names(running))
+    known = set(_list_external_names(running))
     programs = {agent.executable for agent in running.agents}
-    fresh = {name for name in _outside_names(changed) if name not in known}
+    fresh = {name for name in _list_external_names(changed) if name not in known}
     for agent in changed.agents:
         # A program that is configured without a path may be in any of these places.
         if not programs & {agent.executable, *agent.places}:
@@ -310,13 +323,13 @@ def lacks_nothing_new(running: ClusterSpec, changed: ClusterSpec) -> bool:
     return not any(name in complaint for complaint in changed.lacks for name in fresh)
 
 
-def _outside_names(spec: ClusterSpec) -> Iterator[str]:
-    """Yield the files, folders, users and modules that a specification names, but no programs of agents."""
+def _list_external_names(spec: ClusterSpec) -> Iterator[str]:
+    """Yield the files, directories, users and modules that a specification names, but no programs of agents."""
     found: list[str | None] = []
     for agent in (*spec.agents, *spec.static_agents):
-        found += _files_of_agent(agent)
+        found += _list_agent_files(agent)
     for store in spec.stores:
-        found += [store.password_file, *_tls_files(store.tls)]
+        found += [store.password_file, *_list_tls_files(store.tls)]
     if (balancer := spec.balancer) is not None:
         found += [balancer.certificate, balancer.private_key_file, balancer.ca_certificate_file]
     if spec.api is not None:
@@ -326,10 +339,10 @@ def _outside_names(spec: ClusterSpec) -> Iterator[str]:
     yield from (name for name in found if name is not None)
 
 
-def _files_of_agent(agent: AgentSpec) -> list[str | None]:
+def _list_agent_files(agent: AgentSpec) -> list[str | None]:
     user = None if agent.user is None else f"'{agent.user}'"
-    return [agent.working_directory, agent.missing_env_file, user, *_tls_files(agent.tls)]
+    return [agent.working_directory, agent.missing_env_file, user, *_list_tls_files(agent.tls)]
 
 
-def _tls_files(tls: ClientTls) -> list[str | None]:
+def _list_tls_files(tls: ClientTls) -> list[str | None]:
     return [tls.ca_certificate_file, tls.client_certificate, tls.client_private_key_file]

@@ -1,33 +1,33 @@
-"""Scaling: another number of members for a running agent, without a change of the configuration."""
+"""Changes the number of members of a running agent, without a change of the configuration."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.crossing import Crossing
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
+from quaestor_actors.core.wire_message import WireMessage
 
-MOST_MEMBERS = 10_000
+MAX_MEMBERS = 10_000
 """The largest number of members of one agent on one host."""
-_NAMED_PORTS = 8
-"""How many ports fit into a message."""
+_MAX_LISTED_PORTS = 8
+"""The largest number of ports that an error message lists one by one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Unscalable(Crossing):
-    """Why an agent cannot be scaled to a number of members."""
+class Unscalable(WireMessage):
+    """The reason why an agent cannot be scaled to a number of members."""
 
     reason: str
     is_unknown: bool = False
-    """There is no such agent."""
+    """Whether the reason is that the agent does not exist."""
 
 
-def scaled(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unscalable:
+def scale_agent(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unscalable:
     """Return the specification with this number of members of one agent, or why that is not possible."""
     found = next((agent for agent in spec.agents if agent.agent_type == agent_type), None)
     if found is None:
         return Unscalable(reason=f"there is no agent {agent_type!r}", is_unknown=True)
-    if (reason := explain_refusal(found, count)) is not None:
+    if (reason := explain_scaling_refusal(found, count)) is not None:
         return Unscalable(reason=reason)
     agents = tuple(replace(each, process_count=count) if each is found else each for each in spec.agents)
     configured = {agent_type: found.process_count, **dict(spec.scaled)}
@@ -36,21 +36,21 @@ def scaled(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unsc
     return replace(spec, agents=agents, scaled=tuple(sorted(configured.items())))
 
 
-def unscale(spec: ClusterSpec) -> ClusterSpec:
-    """Return the specification with the numbers of members of its files."""
+def undo_scaling(spec: ClusterSpec) -> ClusterSpec:
+    """Return the specification with the member counts that the configuration files give."""
     counts = dict(spec.scaled)
     agents = (replace(each, process_count=counts.get(each.agent_type, each.process_count)) for each in spec.agents)
     return replace(spec, agents=tuple(agents), scaled=()) if counts else spec
 
 
 def scale_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:
-    """Return the specification with this number of members, or as it is if it cannot have them."""
-    after = scaled(spec, agent_type, count)
+    """Return the specification with the agent scaled to `count`, or unchanged if that is not possible."""
+    after = scale_agent(spec, agent_type, count)
     return spec if isinstance(after, Unscalable) else after
 
 
-def explain_refusal(agent: AgentSpec, count: int) -> str | None:
-    """Return why an agent cannot have a number of members; None: it can."""
+def explain_scaling_refusal(agent: AgentSpec, count: int) -> str | None:
+    """Return why an agent cannot have `count` members, or None if it can."""
     name = agent.agent_type
     if agent.is_builtin_balancer:
         return f"{name} is the balancer within the cluster; set `frontends` in its configuration instead"
@@ -60,12 +60,12 @@ def explain_refusal(agent: AgentSpec, count: int) -> str | None:
         return f"{name} is a job, which has one process for each run"
     if agent.numbers is not None:
         return f"the members of {name} float among the hosts; set `count` of `floating` in the configuration instead"
-    if not 0 <= count <= MOST_MEMBERS:
-        return f"{name} can have 0 to {MOST_MEMBERS} members on a host, not {count}"
+    if not 0 <= count <= MAX_MEMBERS:
+        return f"{name} can have 0 to {MAX_MEMBERS} members on a host, not {count}"
     if agent.never_run_twice and count > 1:
         return f"{name} has `neverRunTwice`, so it cannot have {count} members: they would use the same data"
     if agent.ports and count > len(agent.ports):
-        is_short = len(agent.ports) <= _NAMED_PORTS
+        is_short = len(agent.ports) <= _MAX_LISTED_PORTS
         ports = ", ".join(map(str, agent.ports)) if is_short else f"{agent.ports[0]} to {agent.ports[-1]}"
         return (
             f"{name} has {len(agent.ports)} ports ({ports}), one for each member, so it cannot have {count}: add ports "

@@ -12,10 +12,10 @@ class CertificateFiles(NamedTuple):
 
     chain: str
     key: str
-    """The same file as `chain` if that holds the private key, too."""
+    """The file with the private key; the same as `chain` if that holds the key, too."""
 
 
-def certificates_of(spec: ClusterSpec) -> tuple[CertificateFiles, ...]:
+def list_certificates(spec: ClusterSpec) -> tuple[CertificateFiles, ...]:
     """Return the certificates of the balancer, of the API, and of the cluster as a client of services and of etcd."""
     tls = [*(agent.tls for agent in spec.agents), *(store.tls for store in spec.stores)]
     pairs = {(each.client_certificate, each.client_private_key_file) for each in tls}

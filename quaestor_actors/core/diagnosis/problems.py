@@ -8,27 +8,27 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from quaestor_actors.core.etcd import faults
+from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.etcd.advice import RELEASES
 
-SKEW_S = 2.0
-"""A larger difference makes times in logs and leases misleading. etcd returns its time in whole seconds."""
+MAX_CLOCK_SKEW_S = 2.0
+"""The largest tolerated clock skew; more makes times in logs and leases misleading. etcd has whole seconds."""
 
-_ETCD_FAULTS = (
+_ETCD_BUGS = (
     (
         "a leader whose disk has hung ends leases that are kept alive, so floating members may run twice for a moment",
-        faults.HANGS,
+        known_bugs.LEASE_EXPIRY_BUG,
     ),
-    ("a single server that is killed may forget what it has just confirmed", faults.ANSWERS_EARLY),
-    ("a server that is killed may forget a change, and then differs from the others", faults.FORGETS),
+    ("a single server that is killed may forget what it has just confirmed", known_bugs.EARLY_ACK_BUG),
+    ("a server that is killed may forget a change, and then differs from the others", known_bugs.LOST_WRITE_BUG),
 )
-DESCRIPTORS = 256
+BASE_DESCRIPTORS = 256
 """How many descriptors an actor's process needs in addition to its connections."""
 DESCRIPTORS_PER_MEMBER = 4
-RENEWAL = timedelta(days=30)
+CERTIFICATE_RENEWAL_PERIOD = timedelta(days=30)
 """How long before its end a certificate that is valid for a year or more should be renewed."""
-MOST_NAMED = 20
-"""How many processes a message names."""
+MAX_NAMED_PROCESSES = 20
+"""The maximum number of processes that a message names."""
 
 
 class Severity(StrEnum):
@@ -42,7 +42,7 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One problem."""
+    """One problem that `quaestor doctor` has found, with its remedy."""
 
     check: str
     """The check that has found it, as one word that never changes."""
@@ -52,13 +52,13 @@ class Finding:
     remedy: str
 
 
-def ending_command(pids: Iterable[int]) -> str:
+def build_kill_command(pids: Iterable[int]) -> str:
     """Return the command that ends members by hand. It ends their process groups, and so their children."""
     return " ".join(("kill", "--", *(f"-{pid}" for pid in sorted(pids))))
 
 
-def run_on(members: Mapping[int, str], cluster: str) -> str:
-    """Return a message about members that run on without their cluster.
+def describe_leftover_members(members: Mapping[int, str], cluster: str) -> str:
+    """Return a message about members that keep running without their cluster.
 
     Args:
         members: their names by pid.
@@ -68,16 +68,18 @@ def run_on(members: Mapping[int, str], cluster: str) -> str:
     them = "it" if is_one else "them"
     count = "1 member keeps running" if is_one else f"{len(members)} members keep running"
     named = (
-        "" if len(members) > MOST_NAMED else ": " + ", ".join(f"{name} (pid {pid})" for pid, name in members.items())
+        ""
+        if len(members) > MAX_NAMED_PROCESSES
+        else ": " + ", ".join(f"{name} (pid {pid})" for pid, name in members.items())
     )
     end = shlex.join(("quaestor", "down", "--members", "--cluster", cluster))
     return f"{count}{named}; the next `quaestor cluster` adopts {them}, `{end}` stops {them}"
 
 
-def of_clock(offset_s: float, *, uncertainty_s: float, where: str) -> Finding | None:
+def check_clock_skew(offset_s: float, *, uncertainty_s: float, where: str) -> Finding | None:
     """Return the problem if this machine's clock is this far ahead of another one."""
     apart_s = abs(offset_s) - uncertainty_s
-    if apart_s <= SKEW_S:
+    if apart_s <= MAX_CLOCK_SKEW_S:
         return None
     direction = "ahead of" if offset_s > 0 else "behind"
     return Finding(
@@ -89,9 +91,9 @@ def of_clock(offset_s: float, *, uncertainty_s: float, where: str) -> Finding | 
     )
 
 
-def of_descriptors(limit: int, *, members: int, where: str) -> Finding | None:
+def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding | None:
     """Return the problem if a process may open too few files. Our processes raise their limit to the hard limit."""
-    needed = DESCRIPTORS + DESCRIPTORS_PER_MEMBER * members
+    needed = BASE_DESCRIPTORS + DESCRIPTORS_PER_MEMBER * members
     if limit >= needed:
         return None
     return Finding(
@@ -103,9 +105,9 @@ def of_descriptors(limit: int, *, members: int, where: str) -> Finding | None:
     )
 
 
-def of_certificate(begins: datetime, ends: datetime, *, now: datetime, file: str) -> Finding | None:
+def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime, file: str) -> Finding | None:
     """Return the problem if a certificate has expired, or will expire soon."""
-    if now < ends - min((ends - begins) / 10, RENEWAL):
+    if now < ends - min((ends - begins) / 10, CERTIFICATE_RENEWAL_PERIOD):
         return None
     is_over = ends <= now
     return Finding(
@@ -117,10 +119,12 @@ def of_certificate(begins: datetime, ends: datetime, *, now: datetime, file: str
     )
 
 
-def of_version(package: str, *, installed: str | None, needed: tuple[int, ...], where: str) -> Finding | None:
+def check_package_version(
+    package: str, *, installed: str | None, needed: tuple[int, ...], where: str
+) -> Finding | None:
     """Return the problem if a package is missing, or older than generated code needs."""
     wanted = ".".join(map(str, needed))
-    if installed is not None and faults.numbers(installed) >= needed:
+    if installed is not None and known_bugs.parse_version(installed) >= needed:
         return None
     there = "is not installed" if installed is None else f"{installed} is installed"
     return Finding(
@@ -132,10 +136,10 @@ def of_version(package: str, *, installed: str | None, needed: tuple[int, ...], 
     )
 
 
-def of_etcd(version: str, *, where: str) -> Finding | None:
+def check_etcd_version(version: str, *, where: str) -> Finding | None:
     """Return the problem if this version of etcd has known bugs."""
-    numbers = faults.numbers(version)
-    fixed_in = {what: end for what, spans in _ETCD_FAULTS for first, end in spans if first <= numbers < end}
+    numbers = known_bugs.parse_version(version)
+    fixed_in = {what: end for what, spans in _ETCD_BUGS for first, end in spans if first <= numbers < end}
     if not numbers or not fixed_in:
         return None
     wanted = ".".join(map(str, max(fixed_in.values())))
@@ -149,9 +153,9 @@ def of_etcd(version: str, *, where: str) -> Finding | None:
     )
 
 
-def data_loss_of_etcd(version: str, *, where: str) -> str:
+def describe_etcd_data_loss_risk(version: str, *, where: str) -> str:
     """Return why this version of etcd is no place for data that must not be lost, and the remedy; empty: it is one."""
-    if not faults.has(faults.FORGETS, faults.numbers(version)):
+    if not known_bugs.has_bug(known_bugs.LOST_WRITE_BUG, known_bugs.parse_version(version)):
         return ""
     return (
         f"etcd {version} at {where} may lose data when a server is killed: run 3.5.3 or later, or accept that with "

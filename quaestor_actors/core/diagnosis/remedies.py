@@ -9,7 +9,7 @@ import re
 
 DISK_REMEDY = "free some space, or mount the disk again; the cluster recovers by itself"
 
-_OF_HEALTH_CHECKS = (
+_HEALTH_CHECK_REMEDIES = (
     (
         r"Hostname Verification|Peer name",
         "set `hostName` of {agent} to the name in its certificate, or renew that for `hostName`",
@@ -35,7 +35,7 @@ _OF_HEALTH_CHECKS = (
         "{agent} has to listen on its `hostName` and {{Port}}: its output says what it does instead",
     ),
 )
-"""What helps if a health check has found no connection to the member."""
+"""The remedies for a health check that could not connect to the member, each with a pattern of the reason."""
 
 _REMEDIES = (
     (
@@ -103,7 +103,7 @@ _REMEDIES = (
         "let {agent} answer health checks, or set its `probe` to tcp",
     ),
     (
-        # Earlier versions write "folder".
+        # Earlier versions write "directory".
         r"there is no (directory|folder)|cannot enter the working directory",
         "create or mount that directory, or correct `workingDirectory` of {agent}; it then starts by itself",
     ),
@@ -172,28 +172,28 @@ _REMEDIES = (
         "see whether the server that {agent} connects to works",
     ),
 )
-"""What helps in other cases. These are patterns of reasons in any case; the first one that fits counts."""
+"""The remedies for all other failures. Patterns ignore case, and the first one that matches counts."""
 
 
-def remedy(reason: str, agent: str) -> str:
+def suggest_remedy(reason: str, agent: str) -> str:
     """Return what helps against the cause of a failure.
 
     Args:
-        reason: of the failure.
+        reason: the reason of the failure.
         agent: the member's agent, for the names of its keys.
     """
-    known = (*_OF_HEALTH_CHECKS, *_REMEDIES) if "(connection to " in reason else _REMEDIES
+    known = (*_HEALTH_CHECK_REMEDIES, *_REMEDIES) if "(connection to " in reason else _REMEDIES
     for pattern, text in known:
         if found := re.search(pattern, reason, re.IGNORECASE):
             return text.format(agent=agent, **found.groupdict())
     return f"correct the program or the settings of {agent}: its output has the whole error"
 
 
-def store_remedy(reason: str) -> str:
+def suggest_store_remedy(reason: str) -> str:
     """Return what helps a registry that cannot use its etcd; empty if nothing is known.
 
     Args:
-        reason: why it cannot.
+        reason: why the registry cannot use etcd.
     """
     if "Connection refused" in reason:
         return "start that etcd again"

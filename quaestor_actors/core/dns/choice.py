@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, usable_entries
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, list_usable_entries
 from quaestor_actors.core.location import Location, Registration
 
 MAX_LOCATIONS = 100
-"""The limit of one answer. No client tries more, and each may need a look at its host name."""
+"""The maximum number of locations in an answer. No client tries more, and each may need a host name lookup."""
 
-_HIGHEST_WEIGHT = 10_000
-"""HAProxy divides weights by 256."""
+_MAX_WEIGHT = 10_000
+"""The weight of the location with the most free capacity. HAProxy divides weights by 256."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Choice:
+class WeightedLocation:
     """One location of an answer."""
 
     location: Location
@@ -24,38 +24,38 @@ class Choice:
     """For SRV: the share of clients that should use it, from 1 to 10,000."""
 
 
-def choose(
+def choose_locations(
     view: LiveView,
     service: tuple[str, str],
     *,
-    others: Container[Registration],
+    non_grpc_servers: Container[Registration],
     shuffle: Callable[[list[LiveEntry]], None],
-) -> tuple[Choice, ...]:
+) -> tuple[WeightedLocation, ...]:
     """Return the usable locations of a service, those with most free capacity first; busy ones if there are no others.
 
     Args:
-        view: The present view.
+        view: The current view.
         service: A scope, and the name of a service in it.
-        others: Servers that speak no gRPC, and serve.
+        non_grpc_servers: The serving servers that do not use gRPC.
         shuffle: Shuffles a list in place, so that equal locations take turns.
     """
     scope, service_name = service
-    usable = usable_entries(view, scope=scope, service_name=service_name)
-    usable += [each for each in view.services[service].entries() if each.registration in others]
+    usable = list_usable_entries(view, scope=scope, service_name=service_name)
+    usable += [each for each in view.services[service].iter_entries() if each.registration in non_grpc_servers]
     shuffle(usable)
-    usable.sort(key=_free, reverse=True)
+    usable.sort(key=_compute_free_capacity, reverse=True)
     del usable[MAX_LOCATIONS:]
-    most = max(map(_free, usable), default=0.0)
+    most = max(map(_compute_free_capacity, usable), default=0.0)
     return tuple(
-        Choice(
+        WeightedLocation(
             location=each.registration.location,
-            weight=max(round(_HIGHEST_WEIGHT * _free(each) / most), 1) if most else 1,
+            weight=max(round(_MAX_WEIGHT * _compute_free_capacity(each) / most), 1) if most else 1,
         )
         for each in usable
     )
 
 
-def _free(entry: LiveEntry) -> float:
+def _compute_free_capacity(entry: LiveEntry) -> float:
     """Return how many more requests a location can take at the same time; 1 if that is unknown."""
     if entry.busy_candidate is not None:
         return 0.0

@@ -14,26 +14,26 @@ from enum import Enum
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-Service = tuple[str, str]
+ServiceKey = tuple[str, str]
 """A scope and the name of a service in it."""
 
-_OTHER = re.compile(r"[^a-z0-9._-]")
+_INVALID_CHARACTER = re.compile(r"[^a-z0-9._-]")
 
-_SRV = re.compile(r"_([^.]+)\._tcp\.(.+)", re.DOTALL)
-"""RFC 2782: `_http._tcp.Greeter`. The registry knows no protocols, so each one means all locations."""
+_SRV_NAME_PATTERN = re.compile(r"_([^.]+)\._tcp\.(.+)", re.DOTALL)
+"""Matches `_http._tcp.Greeter` (RFC 2782). The registry knows no protocols, so each means all locations."""
 
-_TCP = "_tcp."
+_TCP_PREFIX = "_tcp."
 
-_BALANCERS_OF_GRPC = "grpclb"
-"""gRPC would take the locations of this name for balancers of an old protocol: github.com/grpc/proposal A5."""
+_GRPCLB_LABEL = "grpclb"
+"""The label under which gRPC would expect balancers of an old protocol: github.com/grpc/proposal A5."""
 
-_ADDRESSES = "addr"
+_ADDRESS_LABEL = "addr"
 
-_ADDRESS = re.compile(rf"(?:[0-9]+\.)?([0-9a-f-]+)\.{_ADDRESSES}")
-"""An address, with or without a port."""
+_ADDRESS_NAME_PATTERN = re.compile(rf"(?:[0-9]+\.)?([0-9a-f-]+)\.{_ADDRESS_LABEL}")
+"""Matches the name of an address, with or without a port."""
 
 
-class Missing(Enum):
+class NoRecordsReason(Enum):
     """Why a name has no records of any type."""
 
     NAME = "name"
@@ -46,15 +46,15 @@ class Missing(Enum):
 class ServiceName:
     """The name of a service."""
 
-    service: Service
-    is_host: bool
-    """Whether it has addresses, and not only SRV records."""
+    service: ServiceKey
+    has_addresses: bool
+    """Whether the name has address records, and not only SRV records."""
 
 
-Meaning = ServiceName | IPv4Address | IPv6Address | Missing
+ResolvedName = ServiceName | IPv4Address | IPv6Address | NoRecordsReason
 
 
-def meaning_of(name: str, services: Iterable[Service]) -> Meaning:
+def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
     """Return what a name stands for.
 
     Args:
@@ -62,37 +62,37 @@ def meaning_of(name: str, services: Iterable[Service]) -> Meaning:
         services: All that have a registered location. If several have the name, the first one in alphabetical order
             gets it, those in the empty scope before others.
     """
-    name = _spelled(name)
-    if (address := _address_of(name)) is not None:
+    name = _normalize_name(name)
+    if (address := _parse_address_name(name)) is not None:
         return address
-    of_srv = _SRV.fullmatch(name)
-    if of_srv is not None and of_srv[1] == _BALANCERS_OF_GRPC:
-        return Missing.NAME
+    of_srv = _SRV_NAME_PATTERN.fullmatch(name)
+    if of_srv is not None and of_srv[1] == _GRPCLB_LABEL:
+        return NoRecordsReason.NAME
     wanted = name if of_srv is None else of_srv[2]
-    names = {service: _name_of(service) for service in services}
+    names = {service: _format_service_name(service) for service in services}
     if found := [service for service, known in names.items() if known == wanted]:
-        return ServiceName(service=min(found), is_host=of_srv is None)
+        return ServiceName(service=min(found), has_addresses=of_srv is None)
     # Resolvers that ask label by label end their search at a name that does not exist: RFC 8020.
-    wanted = name.removeprefix(_TCP)
+    wanted = name.removeprefix(_TCP_PREFIX)
     has_names_below = any(known == wanted or known.endswith(f".{name}") for known in names.values())
-    return Missing.DATA if has_names_below or name == _ADDRESSES else Missing.NAME
+    return NoRecordsReason.DATA if has_names_below or name == _ADDRESS_LABEL else NoRecordsReason.NAME
 
 
-def name_of_address(address: IPv4Address | IPv6Address) -> str:
+def format_address_name(address: IPv4Address | IPv6Address) -> str:
     """Return the name that stands for an address, whatever is registered."""
-    return f"{re.sub('[.:]', '-', address.exploded)}.{_ADDRESSES}"
+    return f"{re.sub('[.:]', '-', address.exploded)}.{_ADDRESS_LABEL}"
 
 
-def name_of_server(address: IPv4Address | IPv6Address, port: int) -> str:
+def format_server_name(address: IPv4Address | IPv6Address, port: int) -> str:
     """Return the name by which SRV records refer to a server.
 
     HAProxy uses no more than two of the servers that share a name.
     """
-    return f"{port}.{name_of_address(address)}"
+    return f"{port}.{format_address_name(address)}"
 
 
-def _address_of(name: str) -> IPv4Address | IPv6Address | None:
-    found = _ADDRESS.fullmatch(name)
+def _parse_address_name(name: str) -> IPv4Address | IPv6Address | None:
+    found = _ADDRESS_NAME_PATTERN.fullmatch(name)
     if found is None:
         return None
     digits = found[1]
@@ -100,14 +100,14 @@ def _address_of(name: str) -> IPv4Address | IPv6Address | None:
         address = ip_address(digits.replace("-", "." if digits.count("-") == 3 else ":"))  # noqa: PLR2004 - IPv4
     except ValueError:
         return None
-    return address if name.endswith(name_of_address(address)) else None
+    return address if name.endswith(format_address_name(address)) else None
 
 
 @lru_cache(maxsize=4096)
-def _name_of(service: Service) -> str:
+def _format_service_name(service: ServiceKey) -> str:
     scope, name = service
-    return _spelled(f"{name}.{scope}" if scope else name)
+    return _normalize_name(f"{name}.{scope}" if scope else name)
 
 
-def _spelled(name: str) -> str:
-    return _OTHER.sub("-", name.lower())
+def _normalize_name(name: str) -> str:
+    return _INVALID_CHARACTER.sub("-", name.lower())

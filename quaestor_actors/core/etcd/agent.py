@@ -5,8 +5,13 @@ from __future__ import annotations
 import shlex
 from typing import Final
 
-from quaestor_actors.core.etcd.flags import HOST_FILE, flag_of, flags_of, is_derived
-from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.etcd.flags import (
+    HOST_CERTIFICATE_FILE,
+    convert_variable_to_flag,
+    has_derived_arguments,
+    parse_flags,
+)
+from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
 ETCD_MEMBER: Final = f"{KEY_VALUE_STORE}/1"
@@ -17,33 +22,39 @@ def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
     return next((agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE), None)
 
 
-def keeps_etcd(spec: ClusterSpec) -> bool:
+def manages_etcd(spec: ClusterSpec) -> bool:
     """Return whether a cluster starts its etcd with arguments of its own, on this host or on others."""
     agent = find_etcd_agent(spec)
     if agent is None:
         return False
     # `process_count` is that of this host. An external etcd has no `hosts` in its specification.
-    return bool(agent.hosts) or (agent.process_count > 0 and (agent.executable is None or is_derived(_split(agent))))
+    return bool(agent.hosts) or (
+        agent.process_count > 0 and (agent.executable is None or has_derived_arguments(_split_arguments(agent)))
+    )
 
 
-def find_kept_etcd(spec: ClusterSpec) -> AgentSpec | None:
+def find_managed_etcd(spec: ClusterSpec) -> AgentSpec | None:
     """Return the agent of the etcd that this host starts with derived arguments; None: it starts no such etcd."""
     agent = find_etcd_agent(spec)
-    return agent if agent is not None and spec.stores and _is_kept_here(agent) else None
+    return agent if agent is not None and spec.stores and _is_managed_here(agent) else None
 
 
 def has_other_members(agent: AgentSpec) -> bool:
-    """Return whether an agent is such an etcd, and one of several."""
-    return _is_kept_here(agent) and "," in read_flags(agent)["initial-cluster"]
+    """Return whether an agent is an etcd that this host starts with derived arguments, and one of several."""
+    return _is_managed_here(agent) and "," in read_flags(agent)["initial-cluster"]
 
 
-def _is_kept_here(agent: AgentSpec) -> bool:
-    return agent.agent_type == KEY_VALUE_STORE and agent.process_count > 0 and is_derived(_split(agent))
+def _is_managed_here(agent: AgentSpec) -> bool:
+    return (
+        agent.agent_type == KEY_VALUE_STORE
+        and agent.process_count > 0
+        and has_derived_arguments(_split_arguments(agent))
+    )
 
 
 def find_cookie_directory(agent: AgentSpec) -> str | None:
     """Return the directory with the certificates of `clusterConfig.etcd`; None: the agent is another etcd."""
-    directory, found, rest = (agent.tls.client_certificate or "").rpartition(f"/{HOST_FILE}")
+    directory, found, rest = (agent.tls.client_certificate or "").rpartition(f"/{HOST_CERTIFICATE_FILE}")
     return directory if found and not rest else None
 
 
@@ -51,14 +62,16 @@ def read_flags(agent: AgentSpec) -> dict[str, str]:
     """Return the values of etcd's flags by name. As for etcd, arguments take precedence over the environment."""
     port = next(iter(agent.ports), None)
     variables = {
-        flag: filled(value, host_name=agent.host_name, port=port)
+        flag: fill_address_placeholders(value, host_name=agent.host_name, port=port)
         for name, value in (*agent.secrets, *agent.environment)
-        if (flag := flag_of(name)) is not None
+        if (flag := convert_variable_to_flag(name)) is not None
     }
-    return variables | flags_of(filled(word, host_name=agent.host_name, port=port) for word in _split(agent))
+    return variables | parse_flags(
+        fill_address_placeholders(word, host_name=agent.host_name, port=port) for word in _split_arguments(agent)
+    )
 
 
-def _split(agent: AgentSpec) -> list[str]:
+def _split_arguments(agent: AgentSpec) -> list[str]:
     try:
         return shlex.split(agent.arguments)
     except ValueError:

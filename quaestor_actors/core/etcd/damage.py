@@ -1,7 +1,7 @@
 """Decides whether the data of a host are damaged, by comparing them with those of the others.
 
 etcd itself compares them each hour, and then refuses all changes without saying which are damaged. Its check at the
-start finds nothing if a host was away while the others have forgotten old changes.
+start finds nothing if a host was away while the others have compacted their history.
 """
 
 from __future__ import annotations
@@ -10,37 +10,37 @@ from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
 
-from quaestor_actors.core.etcd.majority import majority_of
+from quaestor_actors.core.etcd.majority import compute_majority
 
-Digest = tuple[int, int]
-"""The hash of all data, and the revision before which everything is forgotten."""
+DataDigest = tuple[int, int]
+"""The hash of all data, and the revision up to which the history is compacted."""
 
 
-class Duty(StrEnum):
-    """What a host does."""
+class DataVerdict(StrEnum):
+    """What a host does after comparing its data with those of the others."""
 
-    GO_ON = "go on"
-    """Its data are those of a majority, and no server that answers has others."""
-    BEGIN_ANEW = "begin anew"
-    """Its data are damaged: a majority has others."""
+    CONTINUE = "go on"
+    """The host's data match those of a majority, and no server that answers has other data."""
+    DISCARD_DATA = "begin anew"
+    """The host's data are damaged: a majority has other data."""
     WAIT = "wait"
-    """This cannot be said now."""
+    """The comparison is not conclusive yet."""
 
 
-def duty(own: Digest | None, others: Sequence[Digest | None]) -> Duty:
-    """Return what a host does.
+def judge_data(own: DataDigest | None, others: Sequence[DataDigest | None]) -> DataVerdict:
+    """Return whether a host continues, discards its data, or waits.
 
     Args:
         own: the digest of its data; None: its etcd does not answer.
         others: those of all other servers.
     """
     if own is None:
-        return Duty.WAIT
-    # A server that has yet to forget as much as this one has another hash.
+        return DataVerdict.WAIT
+    # A server that has not compacted as far as this one has another hash.
     known = Counter([own[0], *(each[0] for each in others if each is not None and each[1] == own[1])])
     ((right, count),) = known.most_common(1)
-    if count < majority_of(1 + len(others)):
-        return Duty.WAIT
+    if count < compute_majority(1 + len(others)):
+        return DataVerdict.WAIT
     if own[0] != right:
-        return Duty.BEGIN_ANEW
-    return Duty.GO_ON if len(known) == 1 else Duty.WAIT
+        return DataVerdict.DISCARD_DATA
+    return DataVerdict.CONTINUE if len(known) == 1 else DataVerdict.WAIT

@@ -11,14 +11,14 @@ from quaestor_actors.core.etcd.agent import find_etcd_agent, read_flags
 from quaestor_actors.core.location import is_loopback, join_address
 from quaestor_actors.core.spec import ClusterSpec
 
-OPEN: Final = "etcd is open to the network: anyone who reaches it can read and change its data"
-REMEDY: Final = "use clusterConfig.etcd, which has mutual TLS (docs/etcd.md#securing-an-existing-etcd)"
+OPEN_ETCD_WARNING: Final = "etcd is open to the network: anyone who reaches it can read and change its data"
+OPEN_ETCD_REMEDY: Final = "use clusterConfig.etcd, which has mutual TLS (docs/etcd.md#securing-an-existing-etcd)"
 
-_FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
+_FALSE_VALUES: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 """The values that switch a flag off, as Go reads them."""
 
 
-class Url(NamedTuple):
+class EtcdUrl(NamedTuple):
     """An address of etcd."""
 
     host: str
@@ -27,11 +27,11 @@ class Url(NamedTuple):
 
     @property
     def address(self) -> str:
-        """`host:port`."""
+        """The address as `host:port`."""
         return join_address(self.host, self.port)
 
 
-def parse_url(text: str) -> Url | None:
+def parse_url(text: str) -> EtcdUrl | None:
     """Return the address in one of etcd's URLs; None: it is a Unix socket, or no URL."""
     try:
         parts = urlsplit(text.strip())
@@ -41,7 +41,7 @@ def parse_url(text: str) -> Url | None:
     if parts.scheme not in {"http", "https"} or port is None:
         return None
     # Without a host, etcd listens on all addresses.
-    return Url(parts.hostname or "0.0.0.0", port, use_tls=parts.scheme == "https")  # noqa: S104 - nothing listens here
+    return EtcdUrl(parts.hostname or "0.0.0.0", port, use_tls=parts.scheme == "https")  # noqa: S104 - nothing listens here
 
 
 def find_open_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
@@ -67,14 +67,14 @@ def find_open_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[
         return ()
     # A login protects only the port for clients.
     clients = () if has_login else ("listen-client-urls", "listen-client-http-urls")
-    found = [url for flag in clients for url in _find_unprotected(flags, flag, prefix="")]
-    found += _find_unprotected(flags, "listen-peer-urls", prefix="peer-")
+    found = [url for flag in clients for url in _find_unprotected_urls(flags, flag, prefix="")]
+    found += _find_unprotected_urls(flags, "listen-peer-urls", prefix="peer-")
     return tuple(dict.fromkeys(url.address for url in found))
 
 
-def _find_unprotected(flags: Mapping[str, str], flag: str, *, prefix: str) -> Iterator[Url]:
-    # An authority alone also makes etcd require a certificate.
-    needs_certificate = flags.get(f"{prefix}client-cert-auth", "0") not in _FALSE or flags.get(
+def _find_unprotected_urls(flags: Mapping[str, str], flag: str, *, prefix: str) -> Iterator[EtcdUrl]:
+    # A CA alone also makes etcd require a certificate.
+    needs_certificate = flags.get(f"{prefix}client-cert-auth", "0") not in _FALSE_VALUES or flags.get(
         f"{prefix}trusted-ca-file"
     )
     for url in filter(None, map(parse_url, flags.get(flag, "").split(","))):

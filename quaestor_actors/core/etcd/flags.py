@@ -11,19 +11,22 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from quaestor_actors.core.etcd.faults import UNATTENDED
+from quaestor_actors.core.etcd.known_bugs import UNATTENDED_ARGUMENTS
 from quaestor_actors.core.location import join_address
 
-PREFIX: Final = "ETCD_"
-"""The beginning of environment variables that set flags. etcd refuses a flag that an argument sets, too."""
+VARIABLE_PREFIX: Final = "ETCD_"
+"""The prefix of environment variables that set flags. etcd refuses a flag that an argument sets, too."""
 
 STARTED_FILE: Final = "started"
-"""The keeper writes it at each start, beside etcd's data."""
-AUTHORITY_FILE: Final = "cookie-tls/authority.pem"
-HOST_FILE: Final = "cookie-tls/host.pem"
-"""The certificate of this host, with its key. Both are below the data directory, where `clusterConfig.etcd` is set."""
+"""The name of the file that the keeper writes at each start, next to etcd's data."""
+CA_CERTIFICATE_FILE: Final = "cookie-tls/authority.pem"
+HOST_CERTIFICATE_FILE: Final = "cookie-tls/host.pem"
+"""The file with this host's certificate and key.
 
-DERIVED: Final = (
+This file and the CA's are below the data directory if `clusterConfig.etcd` is set.
+"""
+
+DERIVED_FLAGS: Final = (
     "name",
     "data-dir",
     "listen-client-urls",
@@ -34,7 +37,7 @@ DERIVED: Final = (
     "initial-cluster-token",
     "initial-cluster-state",
 )
-"""The flags of `etcd_arguments`, in order."""
+"""The flags of `build_etcd_arguments`, in order."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,7 +45,7 @@ class EtcdListener:
     """One of the two addresses on which an etcd listens: for clients, or for peers."""
 
     host: str
-    """The host by the name that others use."""
+    """The host name that others use."""
     address: str
     """The IP address to listen on; etcd accepts no names here."""
     port: int
@@ -50,15 +53,15 @@ class EtcdListener:
 
     @property
     def listen_url(self) -> str:
-        """The URL on which it listens."""
+        """The URL on which etcd listens."""
         return f"{self._scheme}://{join_address(self.address, self.port)}"
 
     @property
     def advertised_url(self) -> str:
         """The URL that others use."""
-        return self.url_on(self.host)
+        return self.build_url_for_host(self.host)
 
-    def url_on(self, host: str) -> str:
+    def build_url_for_host(self, host: str) -> str:
         """Return the URL of the same listener on another host."""
         return f"{self._scheme}://{join_address(host, self.port)}"
 
@@ -71,21 +74,21 @@ class EtcdListener:
 class EtcdMember:
     """One member of an etcd cluster in which all members use the same ports."""
 
-    clients: EtcdListener
-    peers: EtcdListener
+    client_listener: EtcdListener
+    peer_listener: EtcdListener
     hosts: tuple[str, ...]
     """The hosts of all members, this one included, by the names that peers use."""
     data_directory: str
     token: str
-    """Distinguishes this etcd cluster from an earlier one at the same addresses."""
+    """A text that distinguishes this etcd cluster from an earlier one at the same addresses."""
 
 
-def etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
+def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
     """Return the arguments that start an etcd as this member."""
-    clients, peers = member.clients, member.peers
-    cluster = (f"{_name(host, clients.port)}={peers.url_on(host)}" for host in member.hosts)
+    clients, peers = member.client_listener, member.peer_listener
+    cluster = (f"{_format_member_name(host, clients.port)}={peers.build_url_for_host(host)}" for host in member.hosts)
     values = (
-        _name(peers.host, clients.port),
+        _format_member_name(peers.host, clients.port),
         member.data_directory,
         clients.listen_url,
         clients.advertised_url,
@@ -97,38 +100,44 @@ def etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
         "new",
     )
     # Flag and value in one word, because a value may begin with a dash.
-    return tuple(f"--{flag}={value}" for flag, value in zip(DERIVED, values, strict=True))
+    return tuple(f"--{flag}={value}" for flag, value in zip(DERIVED_FLAGS, values, strict=True))
 
 
-def is_derived(arguments: Sequence[str]) -> bool:
-    """Return whether arguments begin with those of `etcd_arguments`."""
-    return tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(DERIVED)]) == DERIVED
+def has_derived_arguments(arguments: Sequence[str]) -> bool:
+    """Return whether arguments begin with those of `build_etcd_arguments`."""
+    return tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(DERIVED_FLAGS)]) == DERIVED_FLAGS
 
 
-def chooses_own_start(arguments: Sequence[str]) -> bool:
+def has_initial_state_override(arguments: Sequence[str]) -> bool:
     """Return whether the user's arguments, behind the derived ones, say whether etcd founds a cluster or joins one."""
-    return "initial-cluster-state" in flags_of(arguments[len(DERIVED) :])
+    return "initial-cluster-state" in parse_flags(arguments[len(DERIVED_FLAGS) :])
 
 
-def without_careful_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return derived arguments without those of `careful_arguments`, which the configuration puts behind them."""
-    derived, rest = tuple(arguments[: len(DERIVED)]), tuple(arguments[len(DERIVED) :])
-    return derived + (rest[len(UNATTENDED) :] if rest[: len(UNATTENDED)] == UNATTENDED else rest)
+def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return derived arguments without those of `list_workaround_arguments`, which the configuration appends."""
+    derived, rest = tuple(arguments[: len(DERIVED_FLAGS)]), tuple(arguments[len(DERIVED_FLAGS) :])
+    return derived + (
+        rest[len(UNATTENDED_ARGUMENTS) :] if rest[: len(UNATTENDED_ARGUMENTS)] == UNATTENDED_ARGUMENTS else rest
+    )
 
 
 def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
     """Return the arguments with which etcd requires a certificate from the cookie, of clients and of peers."""
-    values = {"trusted-ca-file": AUTHORITY_FILE, "cert-file": HOST_FILE, "key-file": HOST_FILE}
+    values = {
+        "trusted-ca-file": CA_CERTIFICATE_FILE,
+        "cert-file": HOST_CERTIFICATE_FILE,
+        "key-file": HOST_CERTIFICATE_FILE,
+    }
     words = ("client-cert-auth=true", *(f"{flag}={data_directory}/{file}" for flag, file in values.items()))
     return tuple(f"--{side}{word}" for side in ("", "peer-") for word in words)
 
 
 def has_cookie_tls(flags: Mapping[str, str]) -> bool:
     """Return whether flags are those of `build_tls_arguments`."""
-    return flags.get("trusted-ca-file") == f"{flags.get('data-dir')}/{AUTHORITY_FILE}"
+    return flags.get("trusted-ca-file") == f"{flags.get('data-dir')}/{CA_CERTIFICATE_FILE}"
 
 
-def flags_of(arguments: Iterable[str]) -> dict[str, str]:
+def parse_flags(arguments: Iterable[str]) -> dict[str, str]:
     """Return the values of flags, by their names without dashes. Of repeated flags, the last one counts."""
     flags = {}
     for word, following in pairwise([*arguments, ""]):
@@ -138,25 +147,29 @@ def flags_of(arguments: Iterable[str]) -> dict[str, str]:
     return flags
 
 
-def flag_of(variable: str) -> str | None:
+def convert_variable_to_flag(variable: str) -> str | None:
     """Return the flag that an environment variable sets, or None."""
-    return variable.removeprefix(PREFIX).lower().replace("_", "-") if variable.startswith(PREFIX) else None
+    return (
+        variable.removeprefix(VARIABLE_PREFIX).lower().replace("_", "-")
+        if variable.startswith(VARIABLE_PREFIX)
+        else None
+    )
 
 
-def without_variables_of_others(arguments: Sequence[str], environment: Mapping[str, str]) -> Mapping[str, str]:
+def drop_foreign_etcd_variables(arguments: Sequence[str], environment: Mapping[str, str]) -> Mapping[str, str]:
     """Return an environment without the `ETCD_` variables that are meant for another etcd.
 
-    An etcd with the arguments of `etcd_arguments` gets none of them: a single one, such as ETCD_WAL_DIR, may lead it to
-    the data of another etcd. Any other etcd gets the variables whose flags are not among its arguments.
+    An etcd with the arguments of `build_etcd_arguments` gets none of them: a single one, such as ETCD_WAL_DIR, may lead
+    it to the data of another etcd. Any other etcd gets the variables whose flags are not among its arguments.
     """
-    flags, is_ours = flags_of(arguments), is_derived(arguments)
+    flags, is_ours = parse_flags(arguments), has_derived_arguments(arguments)
     return {
         name: value
         for name, value in environment.items()
-        if (flag := flag_of(name)) is None or not (is_ours or flag in flags)
+        if (flag := convert_variable_to_flag(name)) is None or not (is_ours or flag in flags)
     }
 
 
-def _name(host: str, port: int) -> str:
+def _format_member_name(host: str, port: int) -> str:
     """Return the name of a member: its address for clients, which people look for in lists of members."""
     return join_address(host, port)

@@ -1,4 +1,4 @@
-"""Decides about the members of an etcd that several hosts keep: who gets in, who leaves, and who leads."""
+"""Decides about the members of an etcd that several hosts run: who joins, who leaves, and who leads."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.core.etcd.founding import Host, HostReport, Silence
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, NoReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -14,20 +14,20 @@ class ListedMember:
     """A member in etcd's own list."""
 
     member_id: str
-    """In the form that etcdctl uses."""
+    """The member's id, in the form that etcdctl uses."""
     name: str
-    """Empty: the member was added, and has never run."""
+    """The member's name; empty: the member was added, and has never run."""
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
-    """Empty: the member has never served."""
+    """The member's URLs for clients; empty: the member has never served."""
 
     @property
-    def host(self) -> Host:
-        """The host that it is on."""
-        return Host(self.name, self.peer_urls[0])
+    def host(self) -> EtcdHost:
+        """The host on which the member runs."""
+        return EtcdHost(self.name, self.peer_urls[0])
 
     def is_at(self, *urls: str) -> bool:
-        """Return whether it has one of these URLs, with TLS or without."""
+        """Return whether the member has one of these peer URLs, with TLS or without."""
         return not {_strip_scheme(url) for url in urls}.isdisjoint(map(_strip_scheme, self.peer_urls))
 
 
@@ -40,31 +40,31 @@ class CannotJoinError(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Admission:
-    """The next change of the members that lets a host without data in; none: it may start."""
+class AdmissionStep:
+    """The next membership change that admits a host without data. If it has none, the host may start."""
 
-    removes: str = ""
+    member_to_remove: str = ""
     """The member to remove; empty: none."""
-    adds: bool = False
+    should_add: bool = False
     """Whether to add the host as a new member."""
 
 
-def admission(
+def plan_admission(
     members: Sequence[ListedMember],
     newcomer: str,
     hosts: Collection[str],
     *,
     is_expected: bool,
-    serving: Collection[str] = (),
-) -> Admission:
+    serving_ids: Collection[str] = (),
+) -> AdmissionStep:
     """Return the next change that lets a host without data into the cluster.
 
     Args:
-        members: the present ones.
+        members: the current members.
         newcomer: the URL of the host's etcd.
         hosts: the URLs of all hosts, as the asked one names them.
         is_expected: whether a member with this URL was added for the ticket that this host has now.
-        serving: the members that serve although the asked host does not name them. Its list may be an old one.
+        serving_ids: the members that serve although the asked host does not name them. Its list may be an old one.
 
     Raises:
         CannotJoinError: the asked host does not name the newcomer.
@@ -74,19 +74,23 @@ def admission(
     own = next((member for member in members if member.is_at(newcomer)), None)
     if own is not None:
         # A member that was added for another ticket may have confirmed writes before its host lost them.
-        return Admission() if is_expected and not own.client_urls else Admission(removes=own.member_id)
-    replaced = [each.member_id for each in members if not each.is_at(*hosts) and each.member_id not in serving]
+        return AdmissionStep() if is_expected and not own.client_urls else AdmissionStep(member_to_remove=own.member_id)
+    replaced = [each.member_id for each in members if not each.is_at(*hosts) and each.member_id not in serving_ids]
     if replaced and len(members) >= len(hosts):
-        return Admission(removes=replaced[0])
-    return Admission(adds=True)
+        return AdmissionStep(member_to_remove=replaced[0])
+    return AdmissionStep(should_add=True)
 
 
-def find_unnamed(members: Iterable[ListedMember], urls: Collection[str], stay: Collection[str]) -> ListedMember | None:
-    """Return a member that is at none of the hosts' URLs, and is not among those that stay."""
-    return next((each for each in members if each.member_id not in stay and not each.is_at(*urls)), None)
+def find_unconfigured_member(
+    members: Iterable[ListedMember], urls: Collection[str], kept_member_ids: Collection[str]
+) -> ListedMember | None:
+    """Return a member that is at none of the hosts' URLs, and is not among those to keep."""
+    return next((each for each in members if each.member_id not in kept_member_ids and not each.is_at(*urls)), None)
 
 
-def is_unneeded(member: ListedMember, hosts: frozenset[str], reports: Mapping[str, HostReport | Silence]) -> bool:
+def should_remove_member(
+    member: ListedMember, hosts: frozenset[str], reports: Mapping[str, HostReport | NoReport]
+) -> bool:
     """Return whether a member is to be removed, because its host is not named any more.
 
     Args:
@@ -103,34 +107,34 @@ def is_unneeded(member: ListedMember, hosts: frozenset[str], reports: Mapping[st
 
 
 def needs_plain_port(own: ListedMember, members: Collection[ListedMember], url: str) -> bool:
-    """Return whether a member has to listen without TLS for now, because the others know it so."""
+    """Return whether a member has to listen without TLS for now, because the others have such a URL for it."""
     return len(members) > 1 and own.is_at(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
 
 
-def is_next_to_secure(own: ListedMember, members: Iterable[ListedMember], serving: Collection[str]) -> bool:
-    """Return whether a member that listens without TLS changes to TLS now. That restarts it, so they take turns.
+def is_next_to_enable_tls(own: ListedMember, members: Iterable[ListedMember], serving_ids: Collection[str]) -> bool:
+    """Return whether a member that listens without TLS changes to TLS now. That restarts it, so one goes at a time.
 
     Args:
         own: the member.
         members: all of them. A member that takes clients without TLS has no certificate, so it could not follow.
-        serving: the members that serve.
+        serving_ids: the members that serve.
     """
     others = [each for each in members if each != own]
     have_certificates = all(url.startswith("https:") for each in others for url in each.client_urls)
     earlier = (each for each in others if each.member_id < own.member_id)
     return have_certificates and all(
-        each.peer_urls[0].startswith("https:") and each.member_id in serving for each in earlier
+        each.peer_urls[0].startswith("https:") and each.member_id in serving_ids for each in earlier
     )
 
 
-def initial_cluster(members: Iterable[ListedMember], newcomer: str, name: str) -> str:
+def format_initial_cluster(members: Iterable[ListedMember], newcomer: str, name: str) -> str:
     """Return the cluster as a new member has to name it. The names of others do not count, but must be unique."""
     return ",".join(
         f"{name if url == newcomer else each.member_id}={url}" for each in members for url in each.peer_urls
     )
 
 
-def better_leader(members: Iterable[ListedMember], own_url: str, leaders: Iterable[tuple[str, bool]]) -> str:
+def find_better_leader(members: Iterable[ListedMember], own_url: str, leaders: Iterable[tuple[str, bool]]) -> str:
     """Return the member that is to lead etcd instead of this host's; empty: none is better.
 
     If a host is lost with the leader of a group and with that of etcd, the next leader of the group waits for an

@@ -6,10 +6,10 @@ import codecs
 from typing import Final
 
 MAX_BYTES: Final = 4096
-"""The part of the file to read. The configuration may name a wrong file, of any size."""
+"""The maximum number of bytes to read. The configuration may name a wrong file, of any size."""
 
 
-def password_in(content: bytes) -> str:
+def parse_password(content: bytes) -> str:
     """Return the first line of a file, without the byte order mark that Windows writes.
 
     Raises:

@@ -1,4 +1,4 @@
-"""Decides whether the database of an etcd is about to be full, and words the warning.
+"""Decides whether the database of an etcd is about to be full, and builds the warning.
 
 The quota limits the file. The file grows only when it has no free space, and shrinks only by defragmentation.
 """
@@ -9,22 +9,25 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any, Final
 
-from quaestor_actors.core.etcd.agent import find_etcd_agent, keeps_etcd, read_flags
+from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_flags
 from quaestor_actors.core.spec import ClusterSpec
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
 WARNING_SHARE: Final = 0.8
-"""Of the quota."""
+"""The fraction of the quota from which a warning is given."""
 
-FULL_REFUSAL: Final = "refuses all changes, because its database is full"
-KEPT_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
-"""quaestor compacts and defragments an etcd that it keeps, and clears its alarm."""
+DATABASE_FULL_MESSAGE: Final = "refuses all changes, because its database is full"
+MANAGED_ETCD_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
+"""The remedy for an etcd that quaestor manages: it compacts and defragments that, and clears its alarm."""
 BUILT_IN_REMEDY: Final = "delete data of its shared states"
-"""The etcd of the peers daemon takes no arguments."""
-OTHER_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
+"""The remedy for the etcd of the peers daemon, which takes no arguments."""
+EXTERNAL_ETCD_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
 DELETE_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/etcd.md#a-full-etcd)"
-"""While the file is above the quota, etcd 3.5.1 refuses even transactions without puts. A plain deletion has no
-conditions, so quaestor sends none: a late one would delete a newer value."""
+"""The remedy for an etcd that refuses deletions.
+
+While the file is above the quota, etcd 3.5.1 refuses even transactions without puts. A plain deletion has no
+conditions, so quaestor sends none: a late one would delete a newer value.
+"""
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 
 SPACE_METRICS: Final = {
@@ -32,37 +35,37 @@ SPACE_METRICS: Final = {
     "used_bytes": "The part of that file that has data or their history.",
     "quota_bytes": "The size of that file at which etcd refuses all changes; 0: there is none.",
 }
-"""The fields of `Space` that are metrics, with their descriptions."""
+"""The fields of `DatabaseSpace` that are metrics, with their descriptions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpaceRules:
     """What is known about an etcd without asking it."""
 
-    is_kept: bool = False
-    """Whether a cluster or the peers daemon keeps it."""
+    is_managed: bool = False
+    """Whether a cluster or the peers daemon manages the etcd."""
     quota_bytes: int = DEFAULT_QUOTA_BYTES
-    """For an etcd that does not tell its quota; 0: it has none."""
+    """The quota to assume for an etcd that does not report its own; 0: it has none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Space:
-    """The database of one server."""
+class DatabaseSpace:
+    """The size and the quota of one etcd server's database."""
 
     size_bytes: int
-    """Of its file."""
+    """The size of the database file."""
     used_bytes: int
     """The part of the file that has data or their history."""
     quota_bytes: int
-    """0: there is none."""
+    """The size of the file at which etcd refuses all changes; 0: there is no quota."""
     has_alarm: bool
     """Whether etcd refuses all changes, because the file of one of its servers has reached the quota."""
 
 
-def derive_rules(spec: ClusterSpec) -> SpaceRules:
+def derive_space_rules(spec: ClusterSpec) -> SpaceRules:
     """Return the rules for the etcd of a cluster."""
     agent = find_etcd_agent(spec)
-    return SpaceRules(is_kept=keeps_etcd(spec), quota_bytes=read_quota({} if agent is None else read_flags(agent)))
+    return SpaceRules(is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_flags(agent)))
 
 
 def read_quota(flags: Mapping[str, str]) -> int:
@@ -76,41 +79,49 @@ def read_quota(flags: Mapping[str, str]) -> int:
     return max(0, quota or DEFAULT_QUOTA_BYTES)
 
 
-def is_full_refusal(trouble: str) -> bool:
+def is_database_full_error(error: str) -> bool:
     """Return whether the reason for a failure is a full database. That etcd answers, and renews leases."""
-    return FULL_REFUSAL in trouble
+    return DATABASE_FULL_MESSAGE in error
 
 
-def parse_space(document: Mapping[str, Any] | None) -> Space | None:
+def parse_space(document: Mapping[str, Any] | None) -> DatabaseSpace | None:
     """Return the space in an answer of the peers daemon, which may have more fields in a later version."""
-    return None if document is None else Space(**{each.name: document[each.name] for each in fields(Space)})
+    return (
+        None
+        if document is None
+        else DatabaseSpace(**{each.name: document[each.name] for each in fields(DatabaseSpace)})
+    )
 
 
-def measure_share(space: Space, *, is_kept: bool) -> float:
+def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
     """Return the share of the quota that counts as taken.
 
     Free space in the file does not count if quaestor defragments it, or if most of the file is free.
     """
-    is_file_growing = not is_kept and 2 * space.used_bytes >= space.size_bytes
+    is_file_growing = not is_managed and 2 * space.used_bytes >= space.size_bytes
     return (space.size_bytes if is_file_growing else space.used_bytes) / space.quota_bytes if space.quota_bytes else 0.0
 
 
-def describe_shortage(space: Space, *, is_kept: bool) -> tuple[str, str] | None:
+def describe_shortage(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, str] | None:
     """Return the warning and its remedy; None: there is enough space."""
-    if not space.has_alarm and measure_share(space, is_kept=is_kept) < WARNING_SHARE:
+    if not space.has_alarm and compute_quota_usage(space, is_managed=is_managed) < WARNING_SHARE:
         return None
     state = "is full, and it refuses all changes" if space.has_alarm else "is nearly full"
-    sizes = f"{_size(space.used_bytes)} in use, in a file of {_size(space.size_bytes)}"
-    quota = f", with a quota of {_size(space.quota_bytes)}" if space.quota_bytes else ""
-    remedy = KEPT_REMEDY if is_kept else OTHER_REMEDY + (f"; then {ALARM_REMEDY}" if space.has_alarm else "")
+    sizes = f"{_format_size(space.used_bytes)} in use, in a file of {_format_size(space.size_bytes)}"
+    quota = f", with a quota of {_format_size(space.quota_bytes)}" if space.quota_bytes else ""
+    remedy = (
+        MANAGED_ETCD_REMEDY
+        if is_managed
+        else EXTERNAL_ETCD_REMEDY + (f"; then {ALARM_REMEDY}" if space.has_alarm else "")
+    )
     return f"etcd's database {state}: {sizes}{quota}", remedy
 
 
-def describe_built_in_shortage(space: Space | None) -> tuple[str, str] | None:
-    """Return the same for an etcd that the peers daemon keeps."""
-    shortage = None if space is None else describe_shortage(space, is_kept=True)
+def describe_built_in_shortage(space: DatabaseSpace | None) -> tuple[str, str] | None:
+    """Return the warning and its remedy for the peers daemon's etcd; None: there is enough space."""
+    shortage = None if space is None else describe_shortage(space, is_managed=True)
     return None if shortage is None else (shortage[0], BUILT_IN_REMEDY)
 
 
-def _size(count: int) -> str:
+def _format_size(count: int) -> str:
     return f"{count / (1 << 20):,.1f} MiB"

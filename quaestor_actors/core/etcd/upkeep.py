@@ -1,7 +1,7 @@
 """Decides how an etcd is kept small: when it compacts its history, defragments its file, and frees its memory.
 
-A follower that was cut off for some time goes on from the last change that it knows. Without that change, it gets all
-present values anew.
+A follower that was cut off for some time continues from the last change that it knows. Without that change, it gets all
+current values anew.
 """
 
 from __future__ import annotations
@@ -12,31 +12,37 @@ from typing import Final
 
 from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES
 
-KEPT: Final = 10_000
-"""The most changes in the history."""
-HISTORY_BYTES: Final = 32_000_000
-"""A history of this size is compacted whole. etcd tells only the size of everything, not that of each change."""
-STEP: Final = 50
-"""How many changes are compacted at once. Each may have 128 keys, and an etcd that deletes 10,000 of them saves its
-database, perhaps at a bad moment: see `faults.careful_arguments`."""
+MAX_HISTORY_REVISIONS: Final = 10_000
+"""The maximum number of changes in the history."""
+MAX_HISTORY_BYTES: Final = 32_000_000
+"""The size at which the whole history is compacted. etcd reports only the total size, not each change's."""
+COMPACTION_BATCH: Final = 50
+"""The number of changes that are compacted at once.
+
+Each may have 128 keys, and an etcd that deletes 10,000 of them saves its database, perhaps at a bad moment: see
+`list_workaround_arguments`.
+"""
 
 SNAPSHOT_ENTRIES: Final = 500
-"""etcd trims its log after so many entries. With its own default of 100,000, large values fill memory and disk."""
-MEMORY_ENTRIES: Final = 5_000 + SNAPSHOT_ENTRIES
-"""etcd holds the last entries of its log in memory, whatever their size is. Before 3.6 no flag changes the 5,000."""
-MEMORY_BYTES: Final = 64_000_000
-"""When so much was written in few entries, empty ones have to push them out of the memory."""
+"""The number of entries after which etcd trims its log.
 
-PAUSE_S: Final = 2.0
-BUSY_PAUSE_S: Final = 0.2
-"""The pause before the next check while the database grows fast."""
-ROUND_S: Final = 600.0
-"""The leader knows only its own file, so it also has the others check theirs at this interval."""
-FULL_ROUNDS: Final = 2
+With its own default of 100,000, large values fill memory and disk.
+"""
+IN_MEMORY_LOG_ENTRIES: Final = 5_000 + SNAPSHOT_ENTRIES
+"""The number of log entries that etcd holds in memory, whatever their size. Before 3.6 no flag changes the 5,000."""
+LOG_FLUSH_THRESHOLD_BYTES: Final = 64_000_000
+"""The bytes written in few log entries from which empty entries have to push them out of memory."""
+
+CHECK_INTERVAL_S: Final = 2.0
+BUSY_CHECK_INTERVAL_S: Final = 0.2
+"""The interval between two checks while the database grows fast."""
+DEFRAGMENT_INTERVAL_S: Final = 600.0
+"""The interval at which the leader, which knows only its own file, has the others check theirs."""
+DEFRAGMENT_ATTEMPTS_IF_FULL: Final = 2
 """How often a full database is defragmented before a change. The first time, the compaction may still be running."""
-_ROOM: Final = 0.95
-_CROWDED: Final = 0.6
-"""Parts of the quota."""
+_USABLE_QUOTA_FRACTION: Final = 0.95
+_CROWDED_QUOTA_FRACTION: Final = 0.6
+"""The fraction of the quota above which the file may be defragmented without a quiet moment."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,14 +50,14 @@ class EtcdStatus:
     """The state of one server."""
 
     member_id: str
-    """In the form that etcdctl uses."""
+    """The server's member id, in the form that etcdctl uses."""
     has_leader: bool
     is_leader: bool
     revision: int
     log_index: int
-    """The number of the last entry of its log."""
+    """The index of the last entry of the server's log."""
     size_bytes: int
-    """That of its file, which only a defragmentation shrinks."""
+    """The size of the database file, which only a defragmentation shrinks."""
     used_bytes: int
     is_full: bool = False
     """Whether the space alarm is on. etcd refuses all changes then."""
@@ -65,106 +71,116 @@ class UpkeepRules:
 
     quota_bytes: int = DEFAULT_QUOTA_BYTES
     has_own_retention: bool = False
-    """The user has chosen how long the history is. It is compacted only to keep etcd from becoming full."""
+    """Whether the user has chosen the history's length. It is then compacted only to keep etcd from filling up."""
     is_attended: bool = False
-    """etcd neither saves its database nor limits its history by itself: see `faults.careful_arguments`."""
+    """Whether etcd neither saves its database nor limits its history by itself: see `list_workaround_arguments`."""
 
     @property
     def history_bytes(self) -> int:
         """How large the history may become."""
-        return self.quota_bytes // 2 if self.has_own_retention else min(HISTORY_BYTES, self.quota_bytes // 8)
+        return self.quota_bytes // 2 if self.has_own_retention else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Upkeep:
+class UpkeepState:
     """What the leader of etcd remembers between two checks."""
 
-    last: EtcdStatus
-    compacted: int = 0
-    """The history begins at this revision."""
+    last_status: EtcdStatus
+    compacted_revision: int = 0
+    """The revision at which the history begins."""
     values_bytes: int | None = 0
     """The size without history, or less; None: the history was just compacted, and the next check measures it."""
     written_bytes: int = 0
-    written_since: int = 0
-    """About so much was written since this entry of the log."""
-    round_at: float = 0.0
+    written_since_index: int = 0
+    """The log index since which about `written_bytes` were written."""
+    next_defragment_at: float = 0.0
     """When all members check their files next."""
-    full_rounds: int = 0
+    attempts_while_full: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Chores:
-    """What the leader does now."""
+class UpkeepActions:
+    """The maintenance that the leader of etcd performs now."""
 
     compactions: tuple[int, ...] = ()
     """The revisions before which the history is compacted, one after the other."""
-    flushes_log: bool = False
-    """Write `MEMORY_ENTRIES` empty entries."""
-    defragments: bool = False
-    """Have each member defragment its file if it needs to."""
+    should_flush_log: bool = False
+    """Whether to write `IN_MEMORY_LOG_ENTRIES` empty entries."""
+    should_defragment: bool = False
+    """Whether each member defragments its file, if it needs to."""
     is_quiet: bool = False
-    """Nothing was written since the last check."""
-    pause_s: float = PAUSE_S
+    """Whether nothing was written since the last check."""
+    next_check_delay_s: float = CHECK_INTERVAL_S
 
 
-def own_arguments(given: Collection[str]) -> tuple[str, ...]:
+def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ...]:
     """Return the arguments with which etcd limits its history by itself; none if a user has flags for that."""
-    flags = {"auto-compaction-mode": "revision", "auto-compaction-retention": str(KEPT)}
-    return () if flags.keys() & given else tuple(f"--{flag}={value}" for flag, value in flags.items())
+    flags = {"auto-compaction-mode": "revision", "auto-compaction-retention": str(MAX_HISTORY_REVISIONS)}
+    return () if flags.keys() & user_flags else tuple(f"--{flag}={value}" for flag, value in flags.items())
 
 
-def decide(state: Upkeep, status: EtcdStatus, now: float, rules: UpkeepRules) -> tuple[Upkeep, Chores]:
+def decide_upkeep(
+    state: UpkeepState, status: EtcdStatus, now: float, rules: UpkeepRules
+) -> tuple[UpkeepState, UpkeepActions]:
     """Return the next state of the leader, and what it does, after a check of its server."""
-    is_quiet = status.revision == state.last.revision
+    is_quiet = status.revision == state.last_status.revision
     values_bytes = status.used_bytes if state.values_bytes is None else min(state.values_bytes, status.used_bytes)
     growth = status.used_bytes - values_bytes
-    is_large = status.revision > state.compacted and (growth > rules.history_bytes or status.is_full)
+    is_large = status.revision > state.compacted_revision and (growth > rules.history_bytes or status.is_full)
     compactions = _plan_compactions(state, status.revision, rules, is_whole=is_large)
 
     written = state.written_bytes + (growth if is_large else 0)
-    is_judged = written >= MEMORY_BYTES
-    flushes_log = is_judged and status.log_index - state.written_since < 2 * MEMORY_ENTRIES
+    is_judged = written >= LOG_FLUSH_THRESHOLD_BYTES
+    should_flush_log = is_judged and status.log_index - state.written_since_index < 2 * IN_MEMORY_LOG_ENTRIES
 
-    full_rounds = state.full_rounds if status.is_full and is_quiet else 0
+    attempts_while_full = state.attempts_while_full if status.is_full and is_quiet else 0
     if status.is_full:
-        is_due = full_rounds < FULL_ROUNDS or now >= state.round_at
+        is_due = attempts_while_full < DEFRAGMENT_ATTEMPTS_IF_FULL or now >= state.next_defragment_at
     else:
-        is_due = (is_quiet and now >= state.round_at) or needs_defragmentation(status, rules, is_quiet=is_quiet)
-    defragments = is_due and not is_large
+        is_due = (is_quiet and now >= state.next_defragment_at) or needs_defragmentation(
+            status, rules, is_quiet=is_quiet
+        )
+    should_defragment = is_due and not is_large
 
-    is_busy = is_large or state.values_bytes is None or status.used_bytes - state.last.used_bytes > _trickle(rules)
+    is_busy = (
+        is_large
+        or state.values_bytes is None
+        or status.used_bytes - state.last_status.used_bytes > _compute_harmless_growth(rules)
+    )
     after = replace(
         state,
-        last=status,
-        compacted=max((state.compacted, *compactions)),
+        last_status=status,
+        compacted_revision=max((state.compacted_revision, *compactions)),
         values_bytes=None if is_large else values_bytes,
         written_bytes=0 if is_judged else written,
-        written_since=status.log_index + flushes_log * MEMORY_ENTRIES if is_judged else state.written_since,
-        round_at=now + ROUND_S if defragments else state.round_at,
-        full_rounds=full_rounds + defragments,
+        written_since_index=status.log_index + should_flush_log * IN_MEMORY_LOG_ENTRIES
+        if is_judged
+        else state.written_since_index,
+        next_defragment_at=now + DEFRAGMENT_INTERVAL_S if should_defragment else state.next_defragment_at,
+        attempts_while_full=attempts_while_full + should_defragment,
     )
-    return after, Chores(
+    return after, UpkeepActions(
         compactions=compactions,
-        flushes_log=flushes_log,
-        defragments=defragments,
+        should_flush_log=should_flush_log,
+        should_defragment=should_defragment,
         is_quiet=is_quiet,
-        pause_s=BUSY_PAUSE_S if is_busy else PAUSE_S,
+        next_check_delay_s=BUSY_CHECK_INTERVAL_S if is_busy else CHECK_INTERVAL_S,
     )
 
 
-def _trickle(rules: UpkeepRules) -> int:
+def _compute_harmless_growth(rules: UpkeepRules) -> int:
     """Return the growth between two checks that does not fill the history soon."""
     return rules.history_bytes // 32
 
 
-def _plan_compactions(state: Upkeep, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
+def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
     """Return the revisions to compact at. An attended etcd gets one after any change, so that it saves its file."""
     if not rules.is_attended:
         return (revision,) if is_whole else ()
-    if not is_whole and revision <= max(state.last.revision, state.compacted):
+    if not is_whole and revision <= max(state.last_status.revision, state.compacted_revision):
         return ()
-    oldest = revision if is_whole else max(state.compacted + 1, revision - KEPT)
-    return (*range(state.compacted + STEP, oldest, STEP), oldest)
+    oldest = revision if is_whole else max(state.compacted_revision + 1, revision - MAX_HISTORY_REVISIONS)
+    return (*range(state.compacted_revision + COMPACTION_BATCH, oldest, COMPACTION_BATCH), oldest)
 
 
 def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: bool) -> bool:
@@ -175,9 +191,11 @@ def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: b
     """
     free = status.size_bytes - status.used_bytes
     # `used_bytes` includes the pages of the last compaction until the next change, and a full etcd has none.
-    if status.size_bytes > _CROWDED * rules.quota_bytes and (status.is_full or free > rules.quota_bytes / 4):
+    if status.size_bytes > _CROWDED_QUOTA_FRACTION * rules.quota_bytes and (
+        status.is_full or free > rules.quota_bytes / 4
+    ):
         return True
-    return is_quiet and free > max(status.used_bytes, 2 * HISTORY_BYTES)
+    return is_quiet and free > max(status.used_bytes, 2 * MAX_HISTORY_BYTES)
 
 
 def may_skip_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
@@ -188,6 +206,6 @@ def may_skip_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> 
     return not is_running and (status.is_full or not is_quiet)
 
 
-def has_room(status: EtcdStatus, rules: UpkeepRules) -> bool:
+def has_free_space(status: EtcdStatus, rules: UpkeepRules) -> bool:
     """Return whether a server can take changes for a while. etcd compares the quota with the size of the file."""
-    return status.size_bytes < _ROOM * rules.quota_bytes
+    return status.size_bytes < _USABLE_QUOTA_FRACTION * rules.quota_bytes

@@ -1,1 +1,1 @@
-"""The hosts of a cluster: which are there, who coordinates, and what floats where."""
+"""The hosts of a cluster: which are online, which one coordinates, and where floating members run."""

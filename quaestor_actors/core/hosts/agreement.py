@@ -21,38 +21,40 @@ from hashlib import sha256
 
 from quaestor_actors.core.spec import Floating, Slot
 
-_HOST, _AGENT = "hosts/", "agents/"
+_HOST_PREFIX, _AGENT_PREFIX = "hosts/", "agents/"
 
-_EARLIER = 10
+_MAX_EARLIER_DECLARATIONS = 10
 """How many earlier declarations of a host are recognised."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Declaration:
+class HostDeclaration:
     """The part of one host's configuration that concerns the other hosts."""
 
     hosts: frozenset[str]
-    floating: frozenset[Floating]
+    floating_agents: frozenset[Floating]
 
     @property
     def counts(self) -> dict[str, int]:
         """The count of each item."""
-        return {_HOST + host: 1 for host in self.hosts} | {_AGENT + each.agent: each.count for each in self.floating}
+        return {_HOST_PREFIX + host: 1 for host in self.hosts} | {
+            _AGENT_PREFIX + each.agent: each.count for each in self.floating_agents
+        }
 
     @property
     def slots(self) -> frozenset[Slot]:
         """The floating members."""
-        return frozenset(slot for agent in self.floating for slot in agent.slots)
+        return frozenset(slot for agent in self.floating_agents for slot in agent.slots)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRecord:
     """What a host has declared. It stays while the host is away."""
 
-    declared: Declaration
-    dropped: frozenset[Slot] = frozenset()
-    """The members that its last change has taken from its configuration."""
-    earlier: tuple[str, ...] = ()
+    declaration: HostDeclaration
+    dropped_slots: frozenset[Slot] = frozenset()
+    """The members that the host's last change has removed from its configuration."""
+    earlier_digests: tuple[str, ...] = ()
     """Digests of the declarations that led to this one, the oldest first."""
 
 
@@ -61,29 +63,29 @@ class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
     counts: Mapping[str, int] = field(default_factory=dict)
-    """By item; none is 0."""
-    changed: frozenset[str] = frozenset()
+    """The count of each item. Items with the count 0 are left out."""
+    changed_items: frozenset[str] = frozenset()
     """The items whose counts come from a change, and not from a first declaration. Removed items stay here."""
     records: Mapping[str, HostRecord] = field(default_factory=dict)
-    """By host. A host of version 0.2 has none."""
+    """The record of each host. A host of version 0.2 has none."""
 
     @property
     def hosts(self) -> frozenset[str]:
         """The listed hosts."""
-        return frozenset(item.removeprefix(_HOST) for item in self.counts if item.startswith(_HOST))
+        return frozenset(item.removeprefix(_HOST_PREFIX) for item in self.counts if item.startswith(_HOST_PREFIX))
 
     @property
-    def declarations(self) -> dict[str, Declaration]:
-        """Those of the listed hosts."""
-        return {host: self.records[host].declared for host in sorted(self.hosts & self.records.keys())}
+    def declarations(self) -> dict[str, HostDeclaration]:
+        """The declarations of the listed hosts, by host."""
+        return {host: self.records[host].declaration for host in sorted(self.hosts & self.records.keys())}
 
     def has_member(self, slot: Slot) -> bool:
         """Return whether the hosts have agreed on a member."""
-        return slot.number <= self.counts.get(_AGENT + slot.agent, 0)
+        return slot.number <= self.counts.get(_AGENT_PREFIX + slot.agent, 0)
 
     def is_changed(self, agent: str) -> bool:
         """Return whether a change has set an agent's count."""
-        return _AGENT + agent in self.changed
+        return _AGENT_PREFIX + agent in self.changed_items
 
     def is_removed(self, slot: Slot) -> bool:
         """Return whether a member is known to be unwanted: a host that has declared nothing may have made it."""
@@ -91,92 +93,118 @@ class Agreement:
         return is_known and not self.has_member(slot)
 
 
-def declare(agreement: Agreement, host: str, own: Declaration, present: AbstractSet[str]) -> Agreement:
+def apply_declaration(
+    agreement: Agreement, host: str, own: HostDeclaration, online_hosts: AbstractSet[str]
+) -> Agreement:
     """Return the agreement after a host has declared its configuration; the same object if nothing changes.
 
     Args:
-        agreement: so far.
-        host: that declares.
+        agreement: the agreement so far.
+        host: the host that declares.
         own: its configuration.
-        present: the hosts that are present.
+        online_hosts: the hosts that are online.
     """
     before = agreement.records.get(host)
-    if _HOST + host not in agreement.counts:
+    if _HOST_PREFIX + host not in agreement.counts:
         # It cannot list itself, unless it belongs to a set of hosts that takes the place of all listed ones.
-        is_new = _HOST + host not in agreement.changed if before is None else before.declared.hosts != own.hosts
-        if not is_new or present & agreement.hosts:
+        is_new = (
+            _HOST_PREFIX + host not in agreement.changed_items
+            if before is None
+            else before.declaration.hosts != own.hosts
+        )
+        if not is_new or online_hosts & agreement.hosts:
             return agreement
         agreement, before = Agreement(), None
-    if before is not None and before.declared == own:
+    if before is not None and before.declaration == own:
         return agreement
-    after = _add(agreement, host, own) if before is None else _change(agreement, host, own, present)
+    after = (
+        _apply_first_declaration(agreement, host, own)
+        if before is None
+        else _apply_changed_declaration(agreement, host, own, online_hosts)
+    )
     # Hosts come first, as only listed ones have a say about agents. The host that declares is the last one to go.
     items = {*after.counts, *(item for each in after.declarations.values() for item in each.counts)}
-    for item in sorted(items, key=lambda item: (item.startswith(_AGENT), item == _HOST + host, item)):
-        after = _settle(after, item)
+    for item in sorted(items, key=lambda item: (item.startswith(_AGENT_PREFIX), item == _HOST_PREFIX + host, item)):
+        after = _reconcile_count(after, item)
     return after
 
 
-def _add(agreement: Agreement, host: str, own: Declaration) -> Agreement:
+def _apply_first_declaration(agreement: Agreement, host: str, own: HostDeclaration) -> Agreement:
     raised = {
         item: count
         for item, count in own.counts.items()
-        if item not in agreement.changed and count > agreement.counts.get(item, 0)
+        if item not in agreement.changed_items and count > agreement.counts.get(item, 0)
     }
-    records = {**agreement.records, host: HostRecord(declared=own)}
+    records = {**agreement.records, host: HostRecord(declaration=own)}
     return replace(agreement, counts={**agreement.counts, **raised}, records=records)
 
 
-def _change(agreement: Agreement, host: str, own: Declaration, present: AbstractSet[str]) -> Agreement:
-    before, digest = agreement.records[host], _digest(own)
-    is_old = any(digest in each.earlier for each in agreement.records.values())
-    old, new = before.declared.counts, own.counts
+def _apply_changed_declaration(
+    agreement: Agreement, host: str, own: HostDeclaration, online_hosts: AbstractSet[str]
+) -> Agreement:
+    before, digest = agreement.records[host], _compute_digest(own)
+    is_old = any(digest in each.earlier_digests for each in agreement.records.values())
+    old, new = before.declaration.counts, own.counts
     others = {name: each.counts for name, each in agreement.declarations.items() if name != host}
     for item in sorted(old.keys() | new.keys()):
         was, wanted, agreed = old.get(item, 0), new.get(item, 0), agreement.counts.get(item, 0)
         if was == wanted or (wanted <= agreed and was != agreed):
             continue
-        held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST + name}
+        held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST_PREFIX + name}
         # A host that is away protects what it has, but keeps nothing from starting.
-        if agreed not in (held[name] for name in held.keys() & present):
+        if agreed not in (held[name] for name in held.keys() & online_hosts):
             kept = max((count for count in held.values() if count <= agreed), default=0)
             agreement = _set_count(agreement, item, max(wanted, kept), is_change=True)
-    earlier = (*before.earlier, _digest(before.declared))
-    earlier = earlier[: earlier.index(digest)] if digest in earlier else earlier[-_EARLIER:]
-    record = HostRecord(declared=own, dropped=before.declared.slots - own.slots, earlier=earlier)
+    earlier_digests = (*before.earlier_digests, _compute_digest(before.declaration))
+    earlier_digests = (
+        earlier_digests[: earlier_digests.index(digest)]
+        if digest in earlier_digests
+        else earlier_digests[-_MAX_EARLIER_DECLARATIONS:]
+    )
+    record = HostRecord(
+        declaration=own, dropped_slots=before.declaration.slots - own.slots, earlier_digests=earlier_digests
+    )
     return replace(agreement, records={**agreement.records, host: record})
 
 
-def _settle(agreement: Agreement, item: str) -> Agreement:
-    """Replace a count that no listed host has. A host's word for itself counts only if a change has listed it."""
-    is_changed = item in agreement.changed
-    voters = (each for name, each in agreement.declarations.items() if is_changed or item != _HOST + name)
+def _reconcile_count(agreement: Agreement, item: str) -> Agreement:
+    """Replace a count that no listed host has. A host's vote for itself counts only if a change has listed it."""
+    is_changed = item in agreement.changed_items
+    voters = (each for name, each in agreement.declarations.items() if is_changed or item != _HOST_PREFIX + name)
     counts = {each.counts.get(item, 0) for each in voters}
     if not counts or agreement.counts.get(item, 0) in counts:
         return agreement
-    return _set_count(agreement, item, max(counts), is_change=item.startswith(_AGENT))
+    return _set_count(agreement, item, max(counts), is_change=item.startswith(_AGENT_PREFIX))
 
 
 def _set_count(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
     counts = {each: value for each, value in {**agreement.counts, item: count}.items() if value}
-    return replace(agreement, counts=counts, changed=agreement.changed | {item} if is_change else agreement.changed)
+    return replace(
+        agreement,
+        counts=counts,
+        changed_items=agreement.changed_items | {item} if is_change else agreement.changed_items,
+    )
 
 
-def _digest(declared: Declaration) -> str:
-    agents = sorted((each.agent, each.count, each.spread, each.prefer) for each in declared.floating)
+def _compute_digest(declared: HostDeclaration) -> str:
+    agents = sorted((each.agent, each.count, each.spread, each.prefer) for each in declared.floating_agents)
     return sha256(repr((sorted(declared.hosts), agents)).encode()).hexdigest()[:12]
 
 
-def list_floating(agreement: Agreement, own: Iterable[Floating], placed: Iterable[Slot]) -> list[Floating]:
+def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_slots: Iterable[Slot]) -> list[Floating]:
     """Return the agents to place: the agreed ones, and those with a place that are not known to be removed.
 
     `spread` and `prefer` are those of `own`, or else of another host that has the agent.
     """
-    counts = {item.removeprefix(_AGENT): count for item, count in agreement.counts.items() if item.startswith(_AGENT)}
-    for slot in sorted(placed):
+    counts = {
+        item.removeprefix(_AGENT_PREFIX): count
+        for item, count in agreement.counts.items()
+        if item.startswith(_AGENT_PREFIX)
+    }
+    for slot in sorted(placed_slots):
         if not agreement.has_member(slot) and not agreement.is_removed(slot):
             counts[slot.agent] = slot.number
-    declared = (each for declaration in agreement.declarations.values() for each in declaration.floating)
+    declared = (each for declaration in agreement.declarations.values() for each in declaration.floating_agents)
     known = {each.agent: each for each in own}
     for each in (*sorted(declared, key=lambda each: each.agent), *(Floating(agent=name, count=0) for name in counts)):
         known.setdefault(each.agent, each)

@@ -7,7 +7,7 @@ from dataclasses import asdict
 from functools import lru_cache
 from typing import Any
 
-from quaestor_actors.core.hosts.agreement import Agreement, Declaration, HostRecord
+from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, HostRecord
 from quaestor_actors.core.spec import Floating, Slot
 
 
@@ -15,14 +15,16 @@ def format_agreement(agreement: Agreement) -> str:
     """Return an agreement as text."""
     hosts = {
         host: {
-            "hosts": sorted(record.declared.hosts),
-            "floating": [asdict(each) for each in sorted(record.declared.floating, key=lambda each: each.agent)],
-            "dropped": [[slot.agent, slot.number] for slot in sorted(record.dropped)],
-            "earlier": record.earlier,
+            "hosts": sorted(record.declaration.hosts),
+            "floating": [
+                asdict(each) for each in sorted(record.declaration.floating_agents, key=lambda each: each.agent)
+            ],
+            "dropped": [[slot.agent, slot.number] for slot in sorted(record.dropped_slots)],
+            "earlier": record.earlier_digests,
         }
         for host, record in agreement.records.items()
     }
-    document = {"counts": dict(agreement.counts), "changed": sorted(agreement.changed), "records": hosts}
+    document = {"counts": dict(agreement.counts), "changed": sorted(agreement.changed_items), "records": hosts}
     return json.dumps(document, separators=(",", ":"), sort_keys=True)
 
 
@@ -37,7 +39,7 @@ def parse_agreement(text: str) -> Agreement:
         document = json.loads(text)
         return Agreement(
             counts={item: int(count) for item, count in document["counts"].items()},
-            changed=frozenset(map(str, document["changed"])),
+            changed_items=frozenset(map(str, document["changed"])),
             records={host: _parse_record(record) for host, record in document["records"].items()},
         )
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
@@ -55,7 +57,7 @@ def _parse_record(record: Any) -> HostRecord:
         for each in record["floating"]
     )
     return HostRecord(
-        declared=Declaration(hosts=frozenset(map(str, record["hosts"])), floating=floating),
-        dropped=frozenset(Slot(str(agent), int(number)) for agent, number in record["dropped"]),
-        earlier=tuple(map(str, record["earlier"])),
+        declaration=HostDeclaration(hosts=frozenset(map(str, record["hosts"])), floating_agents=floating),
+        dropped_slots=frozenset(Slot(str(agent), int(number)) for agent, number in record["dropped"]),
+        earlier_digests=tuple(map(str, record["earlier"])),
     )

@@ -18,62 +18,62 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from quaestor_actors.core.registry.location_key import escaped, plain
+from quaestor_actors.core.registry.location_key import escape_key_part, unescape_key_part
 from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasRevision, KeyValue
 
-_NUMBER = re.compile("[1-9][0-9]{0,8}")
+_MEMBER_NUMBER_PATTERN = re.compile("[1-9][0-9]{0,8}")
 
 
-def prefix_of(cluster: str) -> str:
+def build_cluster_prefix(cluster: str) -> str:
     """Return the beginning of all keys of a cluster."""
-    return f"quaestor/clusters/{escaped(cluster)}/"
+    return f"quaestor/clusters/{escape_key_part(cluster)}/"
 
 
-def coordinator_key(cluster: str) -> str:
+def build_coordinator_key(cluster: str) -> str:
     """Return the key of the coordinator."""
-    return f"{prefix_of(cluster)}coordinator"
+    return f"{build_cluster_prefix(cluster)}coordinator"
 
 
-def agreement_key(cluster: str) -> str:
+def build_agreement_key(cluster: str) -> str:
     """Return the key of the hosts' agreement."""
-    return f"{prefix_of(cluster)}agreement"
+    return f"{build_cluster_prefix(cluster)}agreement"
 
 
-def host_key(cluster: str, host: str) -> str:
-    """Return the key of a host's presence."""
-    return f"{prefix_of(cluster)}hosts/{escaped(host)}"
+def build_host_key(cluster: str, host: str) -> str:
+    """Return the key that shows that a host is online."""
+    return f"{build_cluster_prefix(cluster)}hosts/{escape_key_part(host)}"
 
 
-def slot_key(cluster: str, slot: Slot) -> str:
-    """Return the key of a member's place."""
-    return f"{prefix_of(cluster)}slots/{_path(slot)}"
+def build_slot_key(cluster: str, slot: Slot) -> str:
+    """Return the key that names the host on which a member is placed."""
+    return f"{build_cluster_prefix(cluster)}slots/{_format_slot_path(slot)}"
 
 
-def claim_key(cluster: str, slot: Slot) -> str:
+def build_claim_key(cluster: str, slot: Slot) -> str:
     """Return the key of the claim on a member."""
-    return f"{prefix_of(cluster)}claims/{_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}claims/{_format_slot_path(slot)}"
 
 
-def record_key(cluster: str, slot: Slot) -> str:
+def build_job_record_key(cluster: str, slot: Slot) -> str:
     """Return the key of a floating job's record."""
-    return f"{prefix_of(cluster)}jobs/{_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}jobs/{_format_slot_path(slot)}"
 
 
-def step_key(cluster: str, slot: Slot) -> str:
+def build_step_key(cluster: str, slot: Slot) -> str:
     """Return the key of a floating one-off step's record."""
-    return f"{prefix_of(cluster)}steps/{_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}steps/{_format_slot_path(slot)}"
 
 
-def offset_key(cluster: str) -> str:
+def build_offset_key(cluster: str) -> str:
     """Return the key of the number that is added to all fencing tokens: `core.revision_offset`."""
-    return f"{prefix_of(cluster)}offset"
+    return f"{build_cluster_prefix(cluster)}offset"
 
 
-def to_token(entries: Mapping[str, KeyValue], cluster: str, revision: int) -> int:
+def to_fencing_token(entries: Mapping[str, KeyValue], cluster: str, revision: int) -> int:
     """Return the fencing token of a claim that was created at a revision."""
-    return revision + read_offset(entries.get(offset_key(cluster)))
+    return revision + read_offset(entries.get(build_offset_key(cluster)))
 
 
 def require_unchanged(entries: Mapping[str, KeyValue], key: str) -> Condition:
@@ -82,36 +82,36 @@ def require_unchanged(entries: Mapping[str, KeyValue], key: str) -> Condition:
     return HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision)
 
 
-def host_of(cluster: str, key: str) -> str | None:
-    """Return the host whose presence a key states, or None for other keys."""
-    host = plain(key.removeprefix(f"{prefix_of(cluster)}hosts/"))
-    return host if host and key == host_key(cluster, host) else None
+def parse_host_key(cluster: str, key: str) -> str | None:
+    """Return the host that a key of `build_host_key` names, or None for other keys."""
+    host = unescape_key_part(key.removeprefix(f"{build_cluster_prefix(cluster)}hosts/"))
+    return host if host and key == build_host_key(cluster, host) else None
 
 
-def slot_of(cluster: str, key: str) -> Slot | None:
-    """Return the member whose place a key has, or None for other keys."""
+def parse_slot_key(cluster: str, key: str) -> Slot | None:
+    """Return the member that a key of `build_slot_key` names, or None for other keys."""
     slot = parse_slot(key)
-    return slot if slot is not None and key == slot_key(cluster, slot) else None
+    return slot if slot is not None and key == build_slot_key(cluster, slot) else None
 
 
-def claimed_by(cluster: str, key: str) -> Slot | None:
+def parse_claim_key(cluster: str, key: str) -> Slot | None:
     """Return the member that a key claims, or None for other keys."""
     slot = parse_slot(key)
-    return slot if slot is not None and key == claim_key(cluster, slot) else None
+    return slot if slot is not None and key == build_claim_key(cluster, slot) else None
 
 
-def recorded_by(cluster: str, key: str) -> Slot | None:
+def parse_job_record_key(cluster: str, key: str) -> Slot | None:
     """Return the job whose record a key has, or None for other keys."""
     slot = parse_slot(key)
-    return slot if slot is not None and key == record_key(cluster, slot) else None
+    return slot if slot is not None and key == build_job_record_key(cluster, slot) else None
 
 
-def _path(slot: Slot) -> str:
-    return f"{escaped(slot.agent)}/{slot.number}"
+def _format_slot_path(slot: Slot) -> str:
+    return f"{escape_key_part(slot.agent)}/{slot.number}"
 
 
 def parse_slot(key: str) -> Slot | None:
     """Return the member that the end of any key names, or None."""
     path, _, number = key.rpartition("/")
     agent = path.rpartition("/")[2]
-    return Slot(plain(agent), int(number)) if agent and _NUMBER.fullmatch(number) else None
+    return Slot(unescape_key_part(agent), int(number)) if agent and _MEMBER_NUMBER_PATTERN.fullmatch(number) else None

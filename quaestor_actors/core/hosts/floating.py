@@ -6,49 +6,49 @@ from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.agent.launch import compute_fingerprints
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
 
-def floating_of(spec: ClusterSpec) -> tuple[Floating, ...]:
+def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
     """Return the floating agents that the coordinator places: all but one-off steps."""
     return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
 
 
-def granted_to(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
+def apply_grant(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
     """Return the specification with the floating members that may run here, and their fencing tokens."""
-    return replace(spec, agents=tuple(_granted(agent, slots) for agent in spec.agents))
+    return replace(spec, agents=tuple(_apply_grant_to_agent(agent, slots) for agent in spec.agents))
 
 
-def _granted(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
+def _apply_grant_to_agent(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
     if agent.floating is None or agent.step_digest:
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
     return replace(agent, numbers=tuple(slot.number for slot in mine), tokens=tuple(slots[slot] for slot in mine))
 
 
-def reconfigured(agent: AgentSpec) -> MembersReconfigured:
+def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
     """Return the event by which an agent's group learns of a new specification, without a trial."""
     ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
-    event = MembersReconfigured(configured=fingerprints(agent), ports=ports)
+    event = MembersReconfigured(configured_fingerprints=compute_fingerprints(agent), ports=ports)
     if agent.floating is None or agent.step_digest:
         return event
-    return replace(event, added="placed on this host", gone="no longer placed on this host")
+    return replace(event, added_reason="placed on this host", removed_reason="no longer placed on this host")
 
 
-def slots_of(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
+def parse_slots(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
     """Return the slots of members, by their names. Members of agents other than `agents` are left out."""
     named = (member.rpartition("/") for member in members)
     return frozenset(Slot(agent, int(number)) for agent, _, number in named if agent in agents)
 
 
-def applied_by_all(grant: int, agents: Iterable[str], applied: Mapping[str, int]) -> int:
+def find_last_applied_grant(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
     """Return the number of the last grant that all agents have applied.
 
     Args:
-        grant: the number of the present grant.
+        grant: the number of the current grant.
         agents: the agents that have to apply it.
-        applied: the number of the last grant that each agent has applied; without one, an agent is missing here.
+        applied_grants: the number of the last grant that each agent has applied; without one, an agent is missing here.
     """
-    return min((applied.get(agent, 0) for agent in agents), default=grant)
+    return min((applied_grants.get(agent, 0) for agent in agents), default=grant)

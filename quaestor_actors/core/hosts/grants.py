@@ -1,4 +1,4 @@
-"""What the coordinator, the root and the agents say to each other about floating members.
+"""The messages between the coordinator, the root and the agents about floating members.
 
 Every cluster loads these few classes. The decisions in `core.hosts.coordination` take 0.7 MB in each actor, and only
 several hosts need them.
@@ -14,12 +14,12 @@ from quaestor_actors.core.spec import Slot
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Term:
+class LeaseTerm:
     """The time for which the lease entitles the host to run floating members."""
 
     lease: int
     ends_at: float
-    """By this host's clock since boot. It is counted from before the request to the store, to be on the safe side."""
+    """When the lease ends, by this host's clock since boot. To be safe, it counts from before the request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,8 +30,8 @@ class Grant:
     """
 
     number: int
-    slots: Mapping[Slot, int]
-    """Each member with its fencing token."""
+    tokens_by_slot: Mapping[Slot, int]
+    """The fencing token of each member that may run here."""
     digests: Mapping[int, str] = field(default_factory=dict)
     """By their tokens, the digests for which one-off steps were claimed; empty while the store's content is unknown."""
 
@@ -42,11 +42,11 @@ class JobRecord:
 
     token: int
     text: str
-    """As `core.job.record` writes it; empty: the store has none."""
+    """The record as `core.job.record` writes it; empty: the store has none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RecordsStored:
+class JobRecordsStored:
     """The records that the store has of the members that this host has claimed."""
 
     records: Mapping[Slot, JobRecord]
@@ -59,7 +59,7 @@ class StepOutcome(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     STOPPED = "stopped"
-    """Its host no longer needed it, so it says nothing about the step."""
+    """The run's host no longer needed it, so it says nothing about the step."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,11 +69,11 @@ class StepRequest:
     number: int
     """The incarnation of the member that waits."""
     digest: str
-    """See `AgentSpec.step_digest`."""
-    previous: str = ""
+    """The digest of the specification to run: see `AgentSpec.step_digest`."""
+    previous_digest: str = ""
     """The digest before this change; only a later success counts. Empty: any success counts."""
     is_forced: bool = False
-    """An operator wants another run, so no earlier success counts."""
+    """Whether an operator wants another run, so that no earlier success counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +83,7 @@ class StepResult:
     token: int
     outcome: StepOutcome
     error: str = ""
-    """Why it has failed, with its output."""
+    """Why the run has failed, with its output."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,32 +91,32 @@ class StepNeeds:
     """The floating one-off steps of this host."""
 
     slots: frozenset[Slot] = frozenset()
-    """All that are configured. They never run here because of a placement."""
+    """All configured steps. They never run here because of a placement."""
     requests: Mapping[Slot, StepRequest] = field(default_factory=dict)
     results: Mapping[Slot, StepResult] = field(default_factory=dict)
-    """The last of each step, which the store should have."""
+    """The last result of each step, which the store should have."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepAnswer:
     """What the store says about the request with this number."""
 
-    request: int
+    request_number: int
     outcome: StepOutcome
-    """`running`: there is no result yet."""
+    """The outcome of the run; `running`: there is no result yet."""
     host: str
     """The host of the run; empty: there is none."""
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepTurn:
+class StepPermit:
     """What the coordinator has said about one step, for its supervisor."""
 
     token: int | None = None
-    """The fencing token with which it may run here; None: it must not."""
+    """The fencing token with which the step may run here; None: it must not."""
     digest: str = ""
-    """The digest for which it was claimed; empty: it is not known."""
+    """The digest for which the step was claimed; empty: it is not known."""
     answer: StepAnswer | None = None
 
 
@@ -128,11 +128,11 @@ class StepsAnswered:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RunningChanged:
+class RunningSlotsChanged:
     """The floating members with a process on this host have changed."""
 
-    running: frozenset[Slot]
-    grant: int
+    running_slots: frozenset[Slot]
+    applied_grant: int
     """The number of the last grant that all agents of this host have applied."""
     records: Mapping[Slot, JobRecord] = field(default_factory=dict)
     """The records that the store should have of this host's floating jobs."""
@@ -140,5 +140,5 @@ class RunningChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class Leaving:
+class HostLeaving:
     """The host is about to stop; its floating members stop first."""

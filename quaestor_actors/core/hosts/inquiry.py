@@ -9,34 +9,34 @@ from typing import Any
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Inquiry:
-    """One request."""
+class MultiHostRequest:
+    """A request that was sent to several hosts, with the answers so far."""
 
-    awaited: frozenset[str]
+    awaited_hosts: frozenset[str]
     """The names of hosts that have not answered yet."""
     deadline: float
-    """In monotonic seconds; later answers do not count."""
+    """The time after which answers do not count, in monotonic seconds."""
     answers: Mapping[str, Any] = field(default_factory=lambda: MappingProxyType({}))
-    """By host."""
+    """The answers so far, by host."""
 
     def is_over(self, now: float) -> bool:
-        """Return whether all answers are there, or the time is over."""
-        return not self.awaited or now >= self.deadline
+        """Return whether all hosts have answered, or the deadline has passed."""
+        return not self.awaited_hosts or now >= self.deadline
 
 
-def begin(hosts: Iterable[str], *, now: float, patience_s: float) -> Inquiry:
-    """Return a request to these hosts, which have so many seconds to answer."""
-    return Inquiry(awaited=frozenset(hosts), deadline=now + patience_s)
+def begin_request(hosts: Iterable[str], *, now: float, timeout_s: float) -> MultiHostRequest:
+    """Return a request to these hosts, which must answer within `timeout_s` seconds."""
+    return MultiHostRequest(awaited_hosts=frozenset(hosts), deadline=now + timeout_s)
 
 
-def answered(inquiry: Inquiry, host: str, answer: Any) -> Inquiry:
+def add_answer(inquiry: MultiHostRequest, host: str, answer: Any) -> MultiHostRequest:
     """Add an answer; of each host only the first one counts."""
-    if host not in inquiry.awaited:
+    if host not in inquiry.awaited_hosts:
         return inquiry
     answers = MappingProxyType({**inquiry.answers, host: answer})
-    return replace(inquiry, awaited=inquiry.awaited - {host}, answers=answers)
+    return replace(inquiry, awaited_hosts=inquiry.awaited_hosts - {host}, answers=answers)
 
 
-def without(inquiry: Inquiry, host: str) -> Inquiry:
+def drop_host(inquiry: MultiHostRequest, host: str) -> MultiHostRequest:
     """Stop waiting for a host that is lost."""
-    return replace(inquiry, awaited=inquiry.awaited - {host})
+    return replace(inquiry, awaited_hosts=inquiry.awaited_hosts - {host})

@@ -1,4 +1,4 @@
-"""The hosts of a cluster, and which of them are there, as one host knows it."""
+"""The hosts of a cluster, and which of them are online, as one host knows it."""
 
 from __future__ import annotations
 
@@ -8,160 +8,162 @@ from enum import StrEnum
 from types import MappingProxyType
 from typing import Any
 
-from quaestor_actors.core import crossing
+from quaestor_actors.core import wire_message
 
-HOST = "Quaestor Host"
+HOST_CAPABILITY = "Quaestor Host"
 """Capability of an actor system: the name of its host."""
 
-ROOT = "Quaestor Root"
+ROOT_CAPABILITY = "Quaestor Root"
 """Capability of an actor system: the address of its root actor, as soon as the root works."""
 
-FAREWELL = "Quaestor Farewell"
+FAREWELL_CAPABILITY = "Quaestor Farewell"
 """Capability of an actor system that has left in order: it sends this with its last greeting."""
 
-LEFT = "it has left"
-"""The reason for the loss of such a host."""
+LEFT_REASON = "it has left"
+"""The reason for the loss of a host that has left in order."""
 
-REFUSAL = "Quaestor Refusal"
-"""In place of the capabilities of a host that is not there: whether it closes this host's connections unanswered."""
+REFUSAL_CAPABILITY = "Quaestor Refusal"
+"""The pseudo-capability of an absent host: whether it closes this host's connections unanswered."""
 
-_REFUSES = (
+_REFUSAL_REASON = (
     "it closes this host's connections without an answer, as it does for another cookie, and for an address that its "
     "`hosts` and `allowedNetworks` lack; its system.log says which"
 )
-_SILENT = {"awaited": "not heard yet", "lost": "not heard any more"}
+_SILENCE_REASONS = {"awaited": "not heard yet", "lost": "not heard any more"}
 
 
-class HostState(StrEnum):
+class HostPresence(StrEnum):
     """The state of a host, as this host knows it."""
 
     HERE = "here"
-    """It is this host."""
+    """The host is this one."""
     AWAITED = "awaited"
-    """It has sent nothing since this host began to listen."""
+    """The host has sent nothing since this one began to listen."""
     JOINED = "joined"
     LOST = "lost"
-    """It was there, and is silent now, or has left."""
+    """The host was online, and is silent now or has left."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Host:
+class KnownHost:
     """One host of the cluster."""
 
     name: str
-    administrator: str
-    """`host:port` of its actor system, as configured."""
-    state: HostState
+    admin_address: str
+    """The `host:port` of the host's actor system, as configured."""
+    state: HostPresence
     since: float
-    """Seconds of the caller's monotonic clock."""
+    """When the host entered its state, in seconds of the caller's monotonic clock."""
     reason: str = ""
-    """The reason of the state, or trouble with the host, for people."""
-    root: Any = None
+    """A readable reason for the state, or a problem with the host."""
+    root_address: Any = None
     """The address of its root actor; None: it is unknown, or the host must not be asked."""
-    newest: int = crossing.NEWEST
-    """The newest message version that it understands."""
+    newest_wire_version: int = wire_message.NEWEST_PROTOCOL_VERSION
+    """The newest message version that the host understands."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Membership:
+class HostMembership:
     """All hosts by name, in the order of the configuration."""
 
-    hosts: Mapping[str, Host] = field(default_factory=lambda: MappingProxyType({}))
+    hosts: Mapping[str, KnownHost] = field(default_factory=lambda: MappingProxyType({}))
 
-    def reachable(self) -> dict[str, Any]:
-        """Return the root actors of the other hosts that are there, by host."""
+    def list_reachable_roots(self) -> dict[str, Any]:
+        """Return the root actors of the other hosts that are online, by host."""
         return {
-            host.name: host.root
+            host.name: host.root_address
             for host in self.hosts.values()
-            if host.state is HostState.JOINED and host.root is not None
+            if host.state is HostPresence.JOINED and host.root_address is not None
         }
 
-    def at(self, administrator: str) -> Host | None:
+    def find_by_address(self, admin_address: str) -> KnownHost | None:
         """Return the host whose actor system has this address."""
-        return next((host for host in self.hosts.values() if host.administrator == administrator), None)
+        return next((host for host in self.hosts.values() if host.admin_address == admin_address), None)
 
 
-def create(administrators: Mapping[str, str], *, own: str, now: float) -> Membership:
-    """Return the hosts of a configuration before any other host was heard.
+def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: float) -> HostMembership:
+    """Return the hosts of a configuration before any other host has sent anything.
 
     Args:
-        administrators: `host:port` of the actor system of each, by name.
+        admin_addresses: `host:port` of the actor system of each, by name.
         own: the name of this host.
         now: monotonic seconds.
     """
     hosts = {
-        name: Host(
+        name: KnownHost(
             name=name,
-            administrator=administrator,
-            state=HostState.HERE if name == own else HostState.AWAITED,
+            admin_address=admin_address,
+            state=HostPresence.HERE if name == own else HostPresence.AWAITED,
             since=now,
-            reason="" if name == own else _SILENT[HostState.AWAITED],
+            reason="" if name == own else _SILENCE_REASONS[HostPresence.AWAITED],
         )
-        for name, administrator in administrators.items()
+        for name, admin_address in admin_addresses.items()
     }
-    return Membership(hosts=MappingProxyType(hosts))
+    return HostMembership(hosts=MappingProxyType(hosts))
 
 
-def greeted(
-    membership: Membership, administrator: str, capabilities: Mapping[str, Any], now: float
-) -> tuple[Membership, Host | None]:
+def record_greeting(
+    membership: HostMembership, admin_address: str, capabilities: Mapping[str, Any], now: float
+) -> tuple[HostMembership, KnownHost | None]:
     """Record the greeting of a host.
 
     Args:
         membership: the hosts before.
-        administrator: the address of its actor system.
+        admin_address: the address of its actor system.
         capabilities: of that actor system.
         now: monotonic seconds.
 
     Returns:
         The hosts, and this one if it was not there before; else None.
     """
-    before = membership.at(administrator)
-    if before is None or before.state is HostState.HERE:
+    before = membership.find_by_address(admin_address)
+    if before is None or before.state is HostPresence.HERE:
         return membership, None
-    was_there = before.state is HostState.JOINED
-    trouble = crossing.trouble_with(capabilities.get(crossing.CAPABILITY))
+    was_there = before.state is HostPresence.JOINED
+    version_error = wire_message.explain_version_mismatch(capabilities.get(wire_message.PROTOCOL_CAPABILITY))
     after = replace(
         before,
-        state=HostState.JOINED,
+        state=HostPresence.JOINED,
         since=before.since if was_there else now,
-        reason=trouble or _contradiction(before, capabilities),
-        # A host that speaks another version would not understand a request.
-        root=None if trouble else capabilities.get(ROOT),
-        newest=crossing.newest_of(capabilities.get(crossing.CAPABILITY)),
+        reason=version_error or _describe_name_mismatch(before, capabilities),
+        # A host with an incompatible version would not understand a request.
+        root_address=None if version_error else capabilities.get(ROOT_CAPABILITY),
+        newest_wire_version=wire_message.find_newest_version(capabilities.get(wire_message.PROTOCOL_CAPABILITY)),
     )
-    return _put(membership, after), None if was_there else after
+    return _with_host(membership, after), None if was_there else after
 
 
-def lost(
-    membership: Membership, administrator: str, capabilities: Mapping[str, Any], now: float
-) -> tuple[Membership, Host | None]:
+def record_host_loss(
+    membership: HostMembership, admin_address: str, capabilities: Mapping[str, Any], now: float
+) -> tuple[HostMembership, KnownHost | None]:
     """Record that a host has left, is silent, or refuses this one.
 
     Args:
         membership: the hosts before.
-        administrator: the address of its actor system.
+        admin_address: the address of its actor system.
         capabilities: the last ones of that actor system.
         now: monotonic seconds.
 
     Returns:
         The hosts, and this one if it was there before, or its reason has changed; else None.
     """
-    before = membership.at(administrator)
-    if before is not None and before.state in _SILENT and REFUSAL in capabilities:
-        after = replace(before, reason=_REFUSES if capabilities[REFUSAL] else _SILENT[before.state])
-        return _put(membership, after), None if after == before else after
-    if before is None or before.state is not HostState.JOINED:
+    before = membership.find_by_address(admin_address)
+    if before is not None and before.state in _SILENCE_REASONS and REFUSAL_CAPABILITY in capabilities:
+        after = replace(
+            before, reason=_REFUSAL_REASON if capabilities[REFUSAL_CAPABILITY] else _SILENCE_REASONS[before.state]
+        )
+        return _with_host(membership, after), None if after == before else after
+    if before is None or before.state is not HostPresence.JOINED:
         return membership, None
-    reason = LEFT if FAREWELL in capabilities else _SILENT[HostState.LOST]
-    after = replace(before, state=HostState.LOST, since=now, reason=reason, root=None)
-    return _put(membership, after), after
+    reason = LEFT_REASON if FAREWELL_CAPABILITY in capabilities else _SILENCE_REASONS[HostPresence.LOST]
+    after = replace(before, state=HostPresence.LOST, since=now, reason=reason, root_address=None)
+    return _with_host(membership, after), after
 
 
-def _contradiction(host: Host, capabilities: Mapping[str, Any]) -> str:
-    name = capabilities.get(HOST, host.name)
+def _describe_name_mismatch(host: KnownHost, capabilities: Mapping[str, Any]) -> str:
+    name = capabilities.get(HOST_CAPABILITY, host.name)
     return "" if name == host.name else f"it calls itself {name}: the configurations of the hosts differ"
 
 
-def _put(membership: Membership, host: Host) -> Membership:
+def _with_host(membership: HostMembership, host: KnownHost) -> HostMembership:
     return replace(membership, hosts=MappingProxyType({**membership.hosts, host.name: host}))

@@ -6,15 +6,15 @@ import re
 from collections.abc import Iterable, Sequence
 from difflib import SequenceMatcher
 
-_MOST = 8
-"""How many names a message lists."""
-_ALIKE = 0.7
+_MAX_LISTED_NAMES = 8
+"""The maximum number of names that a message lists."""
+_MIN_SIMILARITY = 0.7
 """The least similarity of a mistyped name, 0 to 1."""
-_NUMBERED = re.compile(r"(.+?)[^\w*]?(\d*|\*)", re.ASCII)
+_NUMBERED_NAME_PATTERN = re.compile(r"(.+?)[^\w*]?(\d*|\*)", re.ASCII)
 """A name with a number, as people write it: `Worker/2`, `Worker:2`, `Worker-2`, `Worker2`."""
 
 
-def instead_of(unknown: str, members: Iterable[str], agents: Iterable[str] = ()) -> str:
+def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = ()) -> str:
     """Return the name that was probably meant, and the names that there are, in one or two sentences.
 
     Args:
@@ -29,24 +29,24 @@ def instead_of(unknown: str, members: Iterable[str], agents: Iterable[str] = ())
         return "Names are separated by spaces"
     # pm2 numbers its processes.
     if siblings := [each for each in known if unknown.isdecimal() or each.rpartition("/")[0].lower() == agent]:
-        return f"Its members: {listed(siblings)}"
-    there = f"Its agents: {listed(kinds)}" if kinds else "It has no agents"
-    parts = _NUMBERED.fullmatch(unknown)
-    near = nearest(unknown, kinds) or (nearest(parts[1], kinds) if parts else None)
+        return f"Its members: {format_name_list(siblings)}"
+    there = f"Its agents: {format_name_list(kinds)}" if kinds else "It has no agents"
+    parts = _NUMBERED_NAME_PATTERN.fullmatch(unknown)
+    near = find_nearest_name(unknown, kinds) or (find_nearest_name(parts[1], kinds) if parts else None)
     if near is None:
         return there
     member = f"{near}/{parts[2]}" if parts else near
     return f"Did you mean {member if member in known else near}? {there}"
 
 
-def nearest(word: str, names: Iterable[str]) -> str | None:
+def find_nearest_name(word: str, names: Iterable[str]) -> str | None:
     """Return the name that a word resembles most; None: it resembles none."""
     likeness = {name: SequenceMatcher(None, word.lower(), name.lower()).ratio() for name in names}
     best = max(likeness, key=likeness.__getitem__, default=None)
-    return best if best is not None and likeness[best] >= _ALIKE else None
+    return best if best is not None and likeness[best] >= _MIN_SIMILARITY else None
 
 
-def listed(names: Sequence[str]) -> str:
+def format_name_list(names: Sequence[str]) -> str:
     """Return the first names, and how many more there are."""
-    more = len(names) - _MOST
-    return ", ".join(names) if more <= 0 else f"{', '.join(names[:_MOST])} and {more} more"
+    more = len(names) - _MAX_LISTED_NAMES
+    return ", ".join(names) if more <= 0 else f"{', '.join(names[:_MAX_LISTED_NAMES])} and {more} more"

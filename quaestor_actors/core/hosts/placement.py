@@ -14,47 +14,52 @@ from collections.abc import Set as AbstractSet
 from quaestor_actors.core.spec import Floating, Slot
 
 
-def place(
+def place_members(
     agents: Iterable[Floating],
     hosts: AbstractSet[str],
     order: Iterable[str],
-    present: Mapping[Slot, str | None],
-    having: Mapping[Slot, AbstractSet[str]] | None = None,
+    current_placement: Mapping[Slot, str | None],
+    eligible_hosts: Mapping[Slot, AbstractSet[str]] | None = None,
 ) -> dict[Slot, str]:
     """Return the host for each member; members for which there is none are left out.
 
     Args:
         agents: All floating agents.
-        hosts: The hosts that are present.
+        hosts: The hosts that are online.
         order: All hosts in the order of the configuration. Of two equally good hosts, the first one is chosen.
-        present: The present placement; None: the member has to move.
-        having: For each member, the hosts whose configuration has it; None: all have all.
+        current_placement: The current placement; None: the member has to move.
+        eligible_hosts: For each member, the hosts whose configuration has it; None: all have all.
     """
     rank = {host: number for number, host in enumerate(order)}
     known = sorted(hosts & rank.keys(), key=rank.__getitem__)
     agents = list(agents)
-    placed = {slot: host for agent in agents for slot in agent.slots if (host := present.get(slot)) and host in hosts}
+    placed = {
+        slot: host
+        for agent in agents
+        for slot in agent.slots
+        if (host := current_placement.get(slot)) and host in hosts
+    }
     for agent in agents:
         for slot in agent.slots:
-            able = hosts if having is None else having[slot]
-            candidates = [host for host in known if host in able or slot not in present]
+            eligible = hosts if eligible_hosts is None else eligible_hosts[slot]
+            candidates = [host for host in known if host in eligible or slot not in current_placement]
             if slot not in placed and candidates:
-                placed[slot] = _best(agent, candidates, able, placed)
+                placed[slot] = _choose_best_host(agent, candidates, eligible, placed)
     return placed
 
 
-def _best(agent: Floating, hosts: list[str], able: AbstractSet[str], placed: Mapping[Slot, str]) -> str:
+def _choose_best_host(agent: Floating, hosts: list[str], eligible: AbstractSet[str], placed: Mapping[Slot, str]) -> str:
     members = Counter(host for slot, host in placed.items() if slot.agent == agent.agent)
     load = Counter(placed.values())
     preference = {host: number for number, host in enumerate(agent.prefer)}
 
-    def badness(host: str) -> tuple[int, int, bool, int, int]:
+    def rank_host(host: str) -> tuple[int, int, bool, int, int]:
         return (
             members[host] if agent.spread else 0,
             preference.get(host, len(preference)),
-            host not in able,
+            host not in eligible,
             load[host],
             hosts.index(host),
         )
 
-    return min(hosts, key=badness)
+    return min(hosts, key=rank_host)

@@ -9,63 +9,69 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.agreement import Agreement, Declaration, declare, list_floating
+from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, apply_declaration, list_floating_agents
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
-from quaestor_actors.core.hosts.placement import place
-from quaestor_actors.core.hosts.step_claims import Change
+from quaestor_actors.core.hosts.placement import place_members
+from quaestor_actors.core.hosts.step_claims import ConditionalWrite
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLease, KeyValue, Operation, Put
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoleKeys:
-    """The keys of a cluster's hosts and places, as one host knows them, and that host's configuration."""
+    """The keys of a cluster's hosts and placements, as one host knows them, and that host's configuration."""
 
     entries: Mapping[str, KeyValue]
     cluster: str
     host: str
     hosts: tuple[str, ...]
-    floating: tuple[Floating, ...]
+    floating_agents: tuple[Floating, ...]
 
     @property
     def agreement(self) -> Agreement:
-        """As the store has it."""
-        found = self.entries.get(cluster_keys.agreement_key(self.cluster))
+        """The agreement that is in the store."""
+        found = self.entries.get(cluster_keys.build_agreement_key(self.cluster))
         return Agreement() if found is None else parse_agreement(found.value)
 
     @property
-    def present(self) -> frozenset[str]:
-        """The hosts that are present."""
-        found = (cluster_keys.host_of(self.cluster, key) for key in self.entries)
+    def online_hosts(self) -> frozenset[str]:
+        """The hosts that are online."""
+        found = (cluster_keys.parse_host_key(self.cluster, key) for key in self.entries)
         return frozenset(host for host in found if host is not None)
 
     def is_unlisted(self, host: str) -> bool:
-        """Return whether there is an agreement without a host."""
+        """Return whether there is an agreement, and it does not list a host."""
         listed = self.agreement.hosts
         return bool(listed) and host not in listed
 
-    def list_withheld(self) -> list[Slot]:
+    def list_disputed_members(self) -> list[Slot]:
         """Return the members of this host's configuration on which the hosts do not agree."""
         agreement = self.agreement
         record = agreement.records.get(self.host)
-        return [] if record is None else sorted(each for each in record.declared.slots if agreement.is_removed(each))
+        return [] if record is None else sorted(each for each in record.declaration.slots if agreement.is_removed(each))
 
     def is_served_elsewhere(self, step: Slot) -> bool:
         """Return whether a step of this host's configuration has become a member that another host runs."""
-        agreement, claim = self.agreement, self.entries.get(cluster_keys.claim_key(self.cluster, step))
+        agreement, claim = self.agreement, self.entries.get(cluster_keys.build_claim_key(self.cluster, step))
         own, holder = agreement.records.get(self.host), agreement.records.get(claim.value) if claim else None
-        if own is None or holder is None or step in own.dropped:
+        if own is None or holder is None or step in own.dropped_slots:
             return False
-        return agreement.has_member(step) and step in holder.declared.slots
+        return agreement.has_member(step) and step in holder.declaration.slots
 
-    def announce(self, lease: int) -> Change | None:
+    def plan_announcement(self, lease: int) -> ConditionalWrite | None:
         """Declare this host's configuration, and its presence if it is listed."""
-        key, shared = cluster_keys.host_key(self.cluster, self.host), cluster_keys.agreement_key(self.cluster)
+        key, shared = (
+            cluster_keys.build_host_key(self.cluster, self.host),
+            cluster_keys.build_agreement_key(self.cluster),
+        )
         if key in self.entries and self.entries[key].lease != lease:
             # It belongs to a predecessor, or to another machine of the same name: wait for its end.
             return None
-        before, own = self.agreement, Declaration(hosts=frozenset(self.hosts), floating=frozenset(self.floating))
-        after = declare(before, self.host, own, self.present)
+        before, own = (
+            self.agreement,
+            HostDeclaration(hosts=frozenset(self.hosts), floating_agents=frozenset(self.floating_agents)),
+        )
+        after = apply_declaration(before, self.host, own, self.online_hosts)
         operations: list[Operation] = []
         if key not in self.entries and self.host in after.hosts:
             operations.append(Put(key=key, value=self.host, lease=lease))
@@ -73,18 +79,18 @@ class RoleKeys:
             operations.append(Put(key=shared, value=format_agreement(after)))
         return (operations, self._require_unchanged(*(each.key for each in operations))) if operations else None
 
-    def withdraw(self, lease: int) -> Change | None:
+    def plan_withdrawal(self, lease: int) -> ConditionalWrite | None:
         """Delete the host's own keys, so that others take over its members and the coordination."""
-        mine = [cluster_keys.host_key(self.cluster, self.host), cluster_keys.coordinator_key(self.cluster)]
+        mine = [cluster_keys.build_host_key(self.cluster, self.host), cluster_keys.build_coordinator_key(self.cluster)]
         mine = [key for key in mine if key in self.entries and self.entries[key].lease == lease]
         if not mine:
             return None
         return [Delete(key=key) for key in mine], [HasLease(key=key, lease=lease) for key in mine]
 
-    def coordinate(self, lease: int) -> Change | None:
+    def plan_coordination(self, lease: int) -> ConditionalWrite | None:
         """Become the coordinator unless a listed host is; as the coordinator, place the members."""
-        key = cluster_keys.coordinator_key(self.cluster)
-        if self.host not in self.present or self.host not in self.agreement.declarations:
+        key = cluster_keys.build_coordinator_key(self.cluster)
+        if self.host not in self.online_hosts or self.host not in self.agreement.declarations:
             return None
         found = self.entries.get(key)
         # A host of version 0.2 does not withdraw by itself. All its changes depend on this key's lease.
@@ -93,19 +99,19 @@ class RoleKeys:
         if found.lease != lease:
             return None
         # There are two conditions more than operations.
-        operations = [*self._place(), *self._remove()][: MAX_OPERATIONS - 2]
+        operations = [*self._plan_placements(), *self._plan_removals()][: MAX_OPERATIONS - 2]
         if not operations:
             return None
         # An earlier change of ours that timed out may still take effect after this one was decided on.
         unchanged = self._require_unchanged(
-            cluster_keys.agreement_key(self.cluster), *(each.key for each in operations)
+            cluster_keys.build_agreement_key(self.cluster), *(each.key for each in operations)
         )
         return operations, [HasLease(key=key, lease=lease), *unchanged]
 
-    def _place(self) -> list[Operation]:
-        agreement, places = self.agreement, self._find_places()
-        hosts = self.present & agreement.hosts
-        agents = list_floating(agreement, self.floating, places)
+    def _plan_placements(self) -> list[Operation]:
+        agreement, places = self.agreement, self._read_placements()
+        hosts = self.online_hosts & agreement.hosts
+        agents = list_floating_agents(agreement, self.floating_agents, places)
         declared = {host: each.slots for host, each in agreement.declarations.items() if host in hosts}
         having = {
             slot: {host for host, slots in declared.items() if slot in slots} or hosts - declared.keys()
@@ -115,33 +121,41 @@ class RoleKeys:
         kept = {slot: None if self._is_dropped(slot, host) else host for slot, host in places.items()}
         order = dict.fromkeys((*self.hosts, *sorted(hosts)))
         return [
-            Put(key=cluster_keys.slot_key(self.cluster, slot), value=host)
-            for slot, host in sorted(place(agents, hosts, order, kept, having).items())
+            Put(key=cluster_keys.build_slot_key(self.cluster, slot), value=host)
+            for slot, host in sorted(place_members(agents, hosts, order, kept, having).items())
             if places.get(slot) != host
         ]
 
     def _is_dropped(self, slot: Slot, host: str) -> bool:
         record = self.agreement.records.get(host)
         # A host on which the member has become a one-off step takes the place on purpose.
-        is_step = cluster_keys.step_key(self.cluster, slot) in self.entries
-        return record is not None and slot in record.dropped and not is_step
+        is_step = cluster_keys.build_step_key(self.cluster, slot) in self.entries
+        return record is not None and slot in record.dropped_slots and not is_step
 
-    def _remove(self) -> list[Operation]:
-        """Delete the places of removed members, and their records as soon as no listed host has the job."""
-        agreement, places = self.agreement, self._find_places()
+    def _plan_removals(self) -> list[Operation]:
+        """Delete the placements of removed members, and their records as soon as no listed host has the job."""
+        agreement, places = self.agreement, self._read_placements()
         declared = {slot for each in agreement.declarations.values() for slot in each.slots}
-        jobs = {slot for key in self.entries if (slot := cluster_keys.recorded_by(self.cluster, key))} - declared
+        jobs = {
+            slot for key in self.entries if (slot := cluster_keys.parse_job_record_key(self.cluster, key))
+        } - declared
         # A record that no host has ever had a job for may come from a backup.
         jobs = {slot for slot in jobs if agreement.is_changed(slot.agent) or slot in places}
         keys = [
-            *(cluster_keys.record_key(self.cluster, slot) for slot in sorted(jobs) if agreement.is_removed(slot)),
-            *(cluster_keys.slot_key(self.cluster, slot) for slot in places if agreement.is_removed(slot)),
+            *(
+                cluster_keys.build_job_record_key(self.cluster, slot)
+                for slot in sorted(jobs)
+                if agreement.is_removed(slot)
+            ),
+            *(cluster_keys.build_slot_key(self.cluster, slot) for slot in places if agreement.is_removed(slot)),
         ]
         return [Delete(key=key) for key in keys]
 
-    def _find_places(self) -> dict[Slot, str]:
+    def _read_placements(self) -> dict[Slot, str]:
         return {
-            slot: each.value for key, each in self.entries.items() if (slot := cluster_keys.slot_of(self.cluster, key))
+            slot: each.value
+            for key, each in self.entries.items()
+            if (slot := cluster_keys.parse_slot_key(self.cluster, key))
         }
 
     def _require_unchanged(self, *keys: str) -> list[Condition]:

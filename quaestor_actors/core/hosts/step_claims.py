@@ -12,12 +12,12 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.hosts import cluster_keys, step_record
 from quaestor_actors.core.hosts.grants import StepAnswer, StepNeeds, StepOutcome, StepRequest
-from quaestor_actors.core.hosts.step_record import Runs
+from quaestor_actors.core.hosts.step_record import StepRuns
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, KeyValue, Operation, Put
 
-Change = tuple[list[Operation], list[Condition]]
-Seen = Mapping[Slot, tuple[int, int]]
+ConditionalWrite = tuple[list[Operation], list[Condition]]
+SeenStepRequests = Mapping[Slot, tuple[int, int]]
 """For each step, the number of a request, and the last run that had ended when that request came."""
 
 
@@ -29,83 +29,90 @@ class StepKeys:
     cluster: str
     host: str
 
-    def note_requests(self, needs: StepNeeds, seen: Seen) -> Seen:
+    def record_requests(self, needs: StepNeeds, seen_requests: SeenStepRequests) -> SeenStepRequests:
         """Return for each request which runs had ended before it."""
-        noted = {}
+        recorded = {}
         for slot, request in needs.requests.items():
-            is_new = slot not in seen or seen[slot][0] != request.number
+            is_new = slot not in seen_requests or seen_requests[slot][0] != request.number
             if is_new and (runs := self._find_runs(slot)) is not None:
-                noted[slot] = request.number, step_record.find_last_ended(runs)
+                recorded[slot] = request.number, step_record.find_last_ended(runs)
             elif not is_new:
-                noted[slot] = seen[slot]
-        return noted
+                recorded[slot] = seen_requests[slot]
+        return recorded
 
-    def answer(self, slot: Slot, request: StepRequest, seen: Seen) -> StepAnswer:
+    def answer_request(self, slot: Slot, request: StepRequest, seen_requests: SeenStepRequests) -> StepAnswer:
         """Return the result for a request, or the host for which it waits."""
         try:
             runs = self._read_runs(slot)
         except ValueError as error:
-            key = cluster_keys.step_key(self.cluster, slot)
+            key = cluster_keys.build_step_key(self.cluster, slot)
             text = f"the key {key} in etcd cannot be read: {error}; delete it to run the step again"
-            return StepAnswer(request=request.number, outcome=StepOutcome.FAILED, host="", error=text)
-        claim = self.entries.get(cluster_keys.claim_key(self.cluster, slot))
-        waiting = StepAnswer(request=request.number, outcome=StepOutcome.RUNNING, host=claim.value if claim else "")
-        return step_record.answer(runs, request, seen=seen[slot][1], host=self.host) or waiting
+            return StepAnswer(request_number=request.number, outcome=StepOutcome.FAILED, host="", error=text)
+        claim = self.entries.get(cluster_keys.build_claim_key(self.cluster, slot))
+        waiting = StepAnswer(
+            request_number=request.number, outcome=StepOutcome.RUNNING, host=claim.value if claim else ""
+        )
+        return (
+            step_record.answer_request(runs, request, last_ended_run=seen_requests[slot][1], host=self.host) or waiting
+        )
 
     def find_digest(self, slot: Slot, token: int) -> str | None:
         """Return the digest of the run that has begun under a claim, and has no result in the store; else None."""
-        record = self.entries.get(cluster_keys.step_key(self.cluster, slot))
+        record = self.entries.get(cluster_keys.build_step_key(self.cluster, slot))
         if record is None or self._to_token(record.mod_revision) != token:
             return None
         run = step_record.find_running(self._find_runs(slot) or ())
         return run.digest if run is not None and run.host == self.host else None
 
-    def write_result(self, needs: StepNeeds) -> Change | None:
+    def plan_result_write(self, needs: StepNeeds) -> ConditionalWrite | None:
         """Write the result of a run on this host, unless another run has begun.
 
         A success counts even without the claim. A failure does not: the host kills a run whose claim it loses.
         """
         for slot, result in sorted(needs.results.items()):
-            claim = self.entries.get(cluster_keys.claim_key(self.cluster, slot))
+            claim = self.entries.get(cluster_keys.build_claim_key(self.cluster, slot))
             is_claimed = claim is not None and self._to_token(claim.create_revision) == result.token
             counts = result.outcome is StepOutcome.SUCCEEDED or is_claimed
             if counts and self.find_digest(slot, result.token) is not None:
-                key, runs = cluster_keys.step_key(self.cluster, slot), self._read_runs(slot)
+                key, runs = cluster_keys.build_step_key(self.cluster, slot), self._read_runs(slot)
                 text = step_record.format_runs(step_record.end_run(runs, result))
                 return [Put(key=key, value=text)], self._require_unchanged(key)
         return None
 
-    def claim(self, needs: StepNeeds, seen: Seen, lease: int) -> Change | None:
-        """Begin a run that this host needs, if no other one goes on."""
+    def plan_claim(self, needs: StepNeeds, seen_requests: SeenStepRequests, lease: int) -> ConditionalWrite | None:
+        """Begin a run that this host needs, if no other one is running."""
         for slot, request in sorted(needs.requests.items()):
-            if self.answer(slot, request, seen).outcome is not StepOutcome.RUNNING:
+            if self.answer_request(slot, request, seen_requests).outcome is not StepOutcome.RUNNING:
                 continue
-            claim, record = cluster_keys.claim_key(self.cluster, slot), cluster_keys.step_key(self.cluster, slot)
+            claim, record = (
+                cluster_keys.build_claim_key(self.cluster, slot),
+                cluster_keys.build_step_key(self.cluster, slot),
+            )
             if claim not in self.entries:
                 text = step_record.format_runs(step_record.begin_run(self._read_runs(slot), request.digest, self.host))
                 puts: list[Operation] = [Put(key=claim, value=self.host, lease=lease), Put(key=record, value=text)]
                 return puts, self._require_unchanged(claim, record)
-            if (change := self._move_here(slot)) is not None:
+            if (change := self._plan_move_here(slot)) is not None:
                 return change
         return None
 
-    def _move_here(self, slot: Slot) -> Change | None:
-        """Take the place from a host on which the step is still an ordinary floating agent: it would keep its claim."""
-        place, claim = cluster_keys.slot_key(self.cluster, slot), cluster_keys.claim_key(self.cluster, slot)
+    def _plan_move_here(self, slot: Slot) -> ConditionalWrite | None:
+        """Take the placement from a host where the step is still a plain floating agent: it would keep its claim."""
+        place, claim = cluster_keys.build_slot_key(self.cluster, slot), cluster_keys.build_claim_key(self.cluster, slot)
         holder = self.entries[claim].value
         if place not in self.entries or self.entries[place].value != holder or holder == self.host:
             return None
         return [Put(key=place, value=self.host)], self._require_unchanged(place, claim)
 
     def _to_token(self, revision: int) -> int:
-        return cluster_keys.to_token(self.entries, self.cluster, revision)
+        return cluster_keys.to_fencing_token(self.entries, self.cluster, revision)
 
-    def _read_runs(self, slot: Slot) -> Runs:
-        record = self.entries.get(cluster_keys.step_key(self.cluster, slot))
+    def _read_runs(self, slot: Slot) -> StepRuns:
+        record = self.entries.get(cluster_keys.build_step_key(self.cluster, slot))
         return () if record is None else step_record.parse_runs(record.value)
 
-    def _find_runs(self, slot: Slot) -> Runs | None:
-        """Return a record; None: it cannot be read, and `answer` says so."""
+    def _find_runs(self, slot: Slot) -> StepRuns | None:
+        """Return a record; None: it cannot be read, and `answer_request` says so."""
         try:
             return self._read_runs(slot)
         except ValueError:

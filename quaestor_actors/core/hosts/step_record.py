@@ -1,4 +1,4 @@
-"""The record of a floating one-off step in the store: which runs have succeeded, which have failed, and which goes on.
+"""The record of a floating one-off step in the store: which runs succeeded, which failed, and which is running.
 
 Hosts have no common numbers for their configurations, and may get one days apart. So a run is known by the digest of
 what it was started with, and the record keeps the last successes.
@@ -13,10 +13,10 @@ from typing import Final
 from quaestor_actors.core.hosts.grants import StepAnswer, StepOutcome, StepRequest, StepResult
 
 VERSION: Final = 1
-KEPT_SUCCESSES: Final = 100
-"""As many as a history has configurations."""
-KEPT_OTHERS: Final = 5
-LONGEST_ERROR: Final = 500
+MAX_KEPT_SUCCESSES: Final = 100
+"""The number of successful runs that are kept: as many as a history has configurations."""
+MAX_KEPT_FAILURES: Final = 5
+MAX_ERROR_LENGTH: Final = 500
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,70 +24,71 @@ class StepRun:
     """One run of a step."""
 
     number: int
-    """Counts the runs on all hosts."""
+    """The number of the run, counted across all hosts."""
     digest: str
     host: str
     outcome: StepOutcome = StepOutcome.RUNNING
-    """A run that was lost with its host stays `running` until the next one begins."""
+    """The outcome of the run. One that was lost with its host stays `running` until the next one begins."""
     error: str = ""
 
 
-Runs = tuple[StepRun, ...]
-"""The oldest first. Only the last one can be running."""
+StepRuns = tuple[StepRun, ...]
+"""The runs of a step, the oldest first. Only the last one can be running."""
 
 
-def begin_run(runs: Runs, digest: str, host: str) -> Runs:
+def begin_run(runs: StepRuns, digest: str, host: str) -> StepRuns:
     """Return the runs with a new one, and without those that nobody needs any more."""
     latest = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
-    successes = sorted(latest.values(), key=_get_number)[-KEPT_SUCCESSES:]
-    failures = [run for run in runs if run.outcome is StepOutcome.FAILED][-KEPT_OTHERS:]
+    successes = sorted(latest.values(), key=_get_number)[-MAX_KEPT_SUCCESSES:]
+    failures = [run for run in runs if run.outcome is StepOutcome.FAILED][-MAX_KEPT_FAILURES:]
     new = StepRun(number=runs[-1].number + 1 if runs else 1, digest=digest, host=host)
     return (*sorted((*successes, *failures), key=_get_number), new)
 
 
-def end_run(runs: Runs, result: StepResult) -> Runs:
+def end_run(runs: StepRuns, result: StepResult) -> StepRuns:
     """Return the runs with the result of the last one."""
-    return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:LONGEST_ERROR]))
+    return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:MAX_ERROR_LENGTH]))
 
 
-def find_running(runs: Runs) -> StepRun | None:
+def find_running(runs: StepRuns) -> StepRun | None:
     """Return the run that has begun, and has no result."""
     return runs[-1] if runs and runs[-1].outcome is StepOutcome.RUNNING else None
 
 
-def find_last_ended(runs: Runs) -> int:
+def find_last_ended(runs: StepRuns) -> int:
     """Return the number of the last run with a result; 0: there is none."""
     return max((run.number for run in runs if run.outcome is not StepOutcome.RUNNING), default=0)
 
 
-def answer(runs: Runs, request: StepRequest, *, seen: int, host: str) -> StepAnswer | None:
+def answer_request(runs: StepRuns, request: StepRequest, *, last_ended_run: int, host: str) -> StepAnswer | None:
     """Return the result that a host takes from the record; None: the step has yet to run for its request.
 
     Args:
         runs: the record.
         request: what the host needs.
-        seen: the last run that had ended when the host began to wait. Earlier failures were those of other changes.
+        last_ended_run: the last run that had ended when the host began to wait. Earlier failures were those of other
+            changes.
         host: the host that asks. It knows its own failures.
     """
     successes = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
     # A step that is changed back must run again: the run between may have undone its work.
-    previous = successes.get(request.previous) if request.previous != request.digest else None
-    since = seen if request.is_forced else 0 if previous is None else previous.number
+    previous = successes.get(request.previous_digest) if request.previous_digest != request.digest else None
+    since = last_ended_run if request.is_forced else 0 if previous is None else previous.number
     found = successes.get(request.digest)
     if found is None or found.number <= since:
-        failures = (run for run in runs if run.outcome is StepOutcome.FAILED and run.number > seen)
+        failures = (run for run in runs if run.outcome is StepOutcome.FAILED and run.number > last_ended_run)
         found = next((run for run in failures if run.digest == request.digest and run.host != host), None)
     if found is None:
         return None
-    return StepAnswer(request=request.number, outcome=found.outcome, host=found.host, error=found.error)
+    return StepAnswer(request_number=request.number, outcome=found.outcome, host=found.host, error=found.error)
 
 
-def format_runs(runs: Runs) -> str:
+def format_runs(runs: StepRuns) -> str:
     """Return a record as JSON."""
     return json.dumps({"version": VERSION, "runs": [asdict(run) for run in runs]}, separators=(",", ":"))
 
 
-def parse_runs(text: str) -> Runs:
+def parse_runs(text: str) -> StepRuns:
     """Return the record in a text of `format_runs`. Fields of later versions are ignored.
 
     Raises:

@@ -1,4 +1,4 @@
-"""The record of a job: its last runs, and the times that it has dealt with.
+"""The record of a job: its last runs, and the times that it has handled.
 
 A job that runs on each host keeps its record in a file. A floating job keeps it in the store, so the record moves with
 the job. Both have the same JSON.
@@ -12,81 +12,81 @@ from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from quaestor_actors.core.crossing import Crossing
 from quaestor_actors.core.job.coverage import Periods
+from quaestor_actors.core.wire_message import WireMessage
 
 VERSION: Final = 1
-KEPT_RUNS: Final = 10
-"""Each status has them. The events go further back."""
+MAX_KEPT_RUNS: Final = 10
+"""The number of runs that a record, and so each status, has. The events go further back."""
 
 
-class Outcome(StrEnum):
+class JobRunOutcome(StrEnum):
     """How a run has turned out."""
 
     RUNNING = "running"
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     STOPPED = "stopped"
-    """An operator, the next run or the end of the cluster has stopped it."""
+    """An operator, the next run or the stop of the cluster has stopped the run."""
     UNKNOWN = "unknown"
-    """It has outlived the supervisor that started it, and only that one could learn the exit code."""
+    """The run has outlived the supervisor that started it, and only that one could learn the exit code."""
     SKIPPED = "skipped"
-    """It did not start, because the run before it was not over."""
+    """The run did not start, because the previous one was not over."""
     MISSED = "missed"
-    """It could not start in time."""
+    """The run could not start in time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Run(Crossing):
+class JobRun(WireMessage):
     """One run of a job, or a time at which it should have run. Times are seconds since the epoch."""
 
     number: int
     outcome: str
-    """One of `Outcome`."""
+    """The value of a `JobRunOutcome`."""
     at: float
-    """When it started, or when it was given up."""
+    """When the run started, or when it was given up."""
     due_at: float | None = None
-    """Its time in the schedule; None: an operator has asked for it."""
+    """The run's time in the schedule; None: an operator has asked for it."""
     host: str = ""
     duration_s: float | None = None
-    """None: it still runs, has never run, or nobody has seen its end."""
+    """How long the run took; None: it still runs, has never run, or nobody has seen its end."""
     exit_code: int | None = None
-    """128 plus the number of the signal if one has ended it, as in a shell; None: there is none, or it is unknown."""
+    """The exit code, or 128 plus the number of the signal, as in a shell; None: there is none, or it is unknown."""
     reason: str = ""
-    """Why it runs, or how it has ended, for people."""
+    """A readable sentence that says why the run started, or how it has ended."""
     output: str = ""
-    """The last line that it wrote."""
+    """The last line that the run wrote."""
 
     @property
     def has_failed(self) -> bool:
         """Whether the work of this run is not done, although nobody wanted that."""
-        return self.outcome in {Outcome.FAILED, Outcome.MISSED}
+        return self.outcome in {JobRunOutcome.FAILED, JobRunOutcome.MISSED}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Due:
+class DueRun:
     """A run that has yet to start."""
 
     at: float | None
-    """Its time in the schedule; None: an operator has asked for it."""
+    """The run's time in the schedule; None: an operator has asked for it."""
     reason: str
     is_patient: bool = False
-    """It waits for as long as it takes; any other run is missed after a minute."""
+    """Whether the run waits for as long as it takes. Any other run is missed after a minute."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Record:
+class JobHistory:
     """Everything about a job that outlives its supervisor, the cluster and the machine's boot."""
 
     schedule: str = ""
     """The expression and the zone to which `covered` belongs."""
     covered: Periods = ()
-    runs: tuple[Run, ...] = ()
-    """The oldest first."""
-    due: Due | None = None
+    runs: tuple[JobRun, ...] = ()
+    """The last runs, the oldest first."""
+    due: DueRun | None = None
     paused: str = ""
     """Why the schedule starts no run, for people; empty: it does."""
-    verdict: Run | None = None
+    verdict: JobRun | None = None
     """The last run that has succeeded or failed, or was missed."""
     succeeded_at: float | None = None
     """When the last successful run ended."""
@@ -94,39 +94,39 @@ class Record:
     """The number of all runs, by their outcome."""
 
     @property
-    def running(self) -> Run | None:
+    def current_run(self) -> JobRun | None:
         """The run that has begun, and not ended."""
-        return next((run for run in self.runs if run.outcome == Outcome.RUNNING), None)
+        return next((run for run in self.runs if run.outcome == JobRunOutcome.RUNNING), None)
 
 
-def restore_record(saved: Record, present: Record) -> Record:
-    """Return the record of a job after a restore: the saved runs and pause, and the present run, if there is one.
+def restore_record(saved: JobHistory, current: JobHistory) -> JobHistory:
+    """Return the record of a job after a restore: the saved runs and pause, and the current run, if there is one.
 
     The saved times do not count: those after the backup may have run, so none of them is missed, or runs again.
     """
-    running, why = present.running, "was running when the backup was taken"
+    current_run, why = current.current_run, "was running when the backup was taken"
     runs = [
-        replace(run, outcome=Outcome.UNKNOWN.value, reason=why) if run.outcome == Outcome.RUNNING else run
+        replace(run, outcome=JobRunOutcome.UNKNOWN.value, reason=why) if run.outcome == JobRunOutcome.RUNNING else run
         for run in saved.runs
-        if run != running
+        if run != current_run
     ]
-    if running is not None:
-        runs.append(replace(running, number=max(running.number, runs[-1].number + 1 if runs else 1)))
-    return replace(saved, schedule=present.schedule, covered=present.covered, due=present.due, runs=tuple(runs))
+    if current_run is not None:
+        runs.append(replace(current_run, number=max(current_run.number, runs[-1].number + 1 if runs else 1)))
+    return replace(saved, schedule=current.schedule, covered=current.covered, due=current.due, runs=tuple(runs))
 
 
-def text_of(record: Record) -> str:
+def format_job_record(record: JobHistory) -> str:
     """Return a record as JSON."""
     # `asdict` would copy each value, and hundreds of jobs may be due at once.
-    return json.dumps({"version": VERSION, **_fields_of(record)}, separators=(",", ":"), default=_fields_of)
+    return json.dumps({"version": VERSION, **_to_dict(record)}, separators=(",", ":"), default=_to_dict)
 
 
-def _fields_of(part: Any) -> dict[str, Any]:
+def _to_dict(part: Any) -> dict[str, Any]:
     return {name: getattr(part, name) for name in part.__slots__}
 
 
-def record_in(text: str) -> Record:
-    """Return the record in a text of `text_of`. Fields of later versions are ignored.
+def parse_job_record(text: str) -> JobHistory:
+    """Return the record in a text of `format_job_record`. Fields of later versions are ignored.
 
     Raises:
         ValueError: the text is damaged, or of another version.
@@ -136,13 +136,13 @@ def record_in(text: str) -> Record:
         if document["version"] != VERSION:
             raise ValueError(f"it has version {document['version']}")
         due, verdict, succeeded_at = document["due"], document["verdict"], document["succeeded_at"]
-        return Record(
+        return JobHistory(
             schedule=str(document["schedule"]),
             covered=tuple((float(start), float(end)) for start, end in document["covered"]),
-            runs=tuple(Run(**_known(Run, run)) for run in document["runs"]),
-            due=None if due is None else Due(**_known(Due, due)),
+            runs=tuple(JobRun(**_select_known_fields(JobRun, run)) for run in document["runs"]),
+            due=None if due is None else DueRun(**_select_known_fields(DueRun, due)),
             paused=str(document["paused"]),
-            verdict=None if verdict is None else Run(**_known(Run, verdict)),
+            verdict=None if verdict is None else JobRun(**_select_known_fields(JobRun, verdict)),
             succeeded_at=None if succeeded_at is None else float(succeeded_at),
             totals={str(outcome): int(count) for outcome, count in document["totals"].items()},
         )
@@ -150,5 +150,5 @@ def record_in(text: str) -> Record:
         raise ValueError(f"it is no record of a job ({error!r})") from error
 
 
-def _known(kind: Any, document: Mapping[str, Any]) -> dict[str, Any]:
+def _select_known_fields(kind: Any, document: Mapping[str, Any]) -> dict[str, Any]:
     return {each.name: document[each.name] for each in fields(kind) if each.name in document}

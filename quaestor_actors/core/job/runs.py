@@ -1,7 +1,7 @@
-"""Decides when a job runs, and how each run has turned out.
+"""Decides when a job runs, and what the outcome of each run is.
 
 A job is an agent with one member. `core.agent.group` keeps that member like any other, but starts it only for `RunDue`.
-This machine stands before the group: it passes events on, and adds its own.
+This state machine wraps the group: it forwards events, and adds its own.
 
 A run is in the record before its process starts. So a supervisor that dies in between loses that run, and no run
 happens twice. A floating job waits until the store has that record.
@@ -16,36 +16,36 @@ from typing import Final, assert_never
 
 from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import (
+    AgentPhase,
+    AgentState,
     Event,
-    Group,
-    MemberFact,
-    Phase,
+    MemberFactReported,
     ReplaceAll,
     RestartMember,
     RestartRolling,
     RunDue,
 )
 from quaestor_actors.core.job import coverage
-from quaestor_actors.core.job.record import KEPT_RUNS, Due, Outcome, Record, Run
-from quaestor_actors.core.job.schedule import next_time
+from quaestor_actors.core.job.record import MAX_KEPT_RUNS, DueRun, JobHistory, JobRun, JobRunOutcome
+from quaestor_actors.core.job.schedule import find_next_time
 from quaestor_actors.core.member.state import (
-    LIVE,
+    LIVE_STATES,
     DrainRequested,
     Effect,
-    Member,
     MemberRules,
     MemberState,
     ProcessExited,
     StartRequested,
     StopRequested,
+    SupervisedMember,
 )
 from quaestor_actors.core.spec import JobSpec, MissedRuns, OverlappingRuns
 
-LATE_S: Final = 60.0
-"""A run may start so late. That covers a restart of the cluster, and the move to another host."""
-LOOK_EVERY_S: Final = 30.0
-"""Timers do not follow the clock when it is set, or when the machine sleeps."""
-_LONGEST_TEXT: Final = 200
+MAX_START_DELAY_S: Final = 60.0
+"""How many seconds late a run may start. That covers a restart of the cluster, and a move to another host."""
+CLOCK_CHECK_INTERVAL_S: Final = 30.0
+"""The interval of clock checks. Timers do not follow the clock when it is set, or when the machine sleeps."""
+_MAX_OUTPUT_LENGTH: Final = 200
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,285 +55,299 @@ class JobRules:
     member_id: str
     spec: JobSpec
     zone: tzinfo
-    members: MemberRules
+    member_rules: MemberRules
     host: str = ""
     is_floating: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Now:
+class JobDecisionInputs:
     """The two clocks and the random number of one decision."""
 
     monotonic: float
     wall: float
-    """Seconds since the epoch; this clock may be set."""
-    draw: float
+    """The wall clock time, in seconds since the epoch; this clock may be set."""
+    random_draw: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Job:
+class JobState:
     """A job on this host."""
 
-    record: Record = field(default_factory=Record)
-    stored: Run | None = None
-    """Of a floating job: the run that is running according to the store."""
+    record: JobHistory = field(default_factory=JobHistory)
+    stored_run: JobRun | None = None
+    """The run of a floating job that is running according to the store."""
     awaits_start: bool = False
-    """The running run of the record has no process yet."""
-    began: float | None = None
-    """When its process started, in monotonic seconds; None: there is none, or an earlier supervisor has started it."""
-    next_after: tuple[float, float | None] | None = None
-    """The next time of the schedule after a moment, so that it is not computed at each look."""
+    """Whether the record's current run has no process yet."""
+    started_at: float | None = None
+    """When the run's process started, in monotonic seconds; None: there is none, or it was adopted."""
+    cached_next_time: tuple[float, float | None] | None = None
+    """A moment, and the schedule's next time after it, cached so that it is not computed at each check."""
 
     @property
-    def next_at(self) -> float | None:
+    def next_run_at(self) -> float | None:
         """The next time of the schedule; None: there is none."""
-        return None if self.next_after is None or self.record.paused else self.next_after[1]
+        return None if self.cached_next_time is None or self.record.paused else self.cached_next_time[1]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class JobTransition:
     """The result of a decision. Save the record before you perform the effects."""
 
-    job: Job
-    group: Group
+    job: JobState
+    group: AgentState
     effects: tuple[Effect, ...]
-    news: tuple[Run, ...]
+    updated_runs: tuple[JobRun, ...]
     """Runs that have begun or ended."""
-    look_at: float | None
+    next_check_at: float | None
     """When time alone next changes the job, in monotonic seconds; None: never."""
 
 
-def decide(job: Job, group: Group, events: Iterable[Event], now: Now, rules: JobRules) -> Step:
+def decide_job(
+    job: JobState, group: AgentState, events: Iterable[Event], now: JobDecisionInputs, rules: JobRules
+) -> JobTransition:
     """Return the job and its group after events that came at the same time; without events, only time has passed."""
-    decision = _Decision(job, group, now, rules)
-    decision.handle(events)
-    if rules.member_id in decision.group.configured and decision.group.phase is not Phase.STOPPING:
-        decision.look_at_clock()
-        decision.stop_overdue()
-        decision.start_due()
-    return Step(
+    decision = _JobDecision(job, group, now, rules)
+    decision.handle_events(events)
+    if rules.member_id in decision.group.configured_fingerprints and decision.group.phase is not AgentPhase.STOPPING:
+        decision.check_schedule()
+        decision.stop_overdue_run()
+        decision.start_due_run()
+    return JobTransition(
         job=decision.job,
         group=decision.group,
         effects=tuple(decision.effects),
-        news=tuple(decision.news),
-        look_at=_next_look(decision.job, now, rules),
+        updated_runs=tuple(decision.updated_runs),
+        next_check_at=_find_next_deadline(decision.job, now, rules),
     )
 
 
-def is_of_operator(event: Event) -> bool:
-    """Return whether an event is a command for the job, which only `decide` may handle."""
-    if isinstance(event, MemberFact):
+def is_operator_command(event: Event) -> bool:
+    """Return whether an event is a command for the job, which only `decide_job` may handle."""
+    if isinstance(event, MemberFactReported):
         return isinstance(event.fact, StartRequested | StopRequested | DrainRequested)
     return isinstance(event, RunDue | RestartMember | RestartRolling)
 
 
-def _next_look(job: Job, now: Now, rules: JobRules) -> float | None:
+def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) -> float | None:
     """Return the first deadline after a decision. With a later `now`, one that has passed since would be lost."""
     due, limit_s = job.record.due, rules.spec.max_run_s
-    waits_s = [] if job.next_at is None else [LOOK_EVERY_S, job.next_at - now.wall]
+    waits_s = [] if job.next_run_at is None else [CLOCK_CHECK_INTERVAL_S, job.next_run_at - now.wall]
     if due is not None and due.at is not None and not due.is_patient:
-        waits_s.append(due.at + LATE_S - now.wall)
-    if job.began is not None and limit_s is not None:
-        waits_s.append(job.began + limit_s - now.monotonic)
+        waits_s.append(due.at + MAX_START_DELAY_S - now.wall)
+    if job.started_at is not None and limit_s is not None:
+        waits_s.append(job.started_at + limit_s - now.monotonic)
     return min((now.monotonic + wait_s for wait_s in waits_s if wait_s > 0), default=None)
 
 
-def time_of_day(at: float, zone: tzinfo) -> str:
+def format_schedule_time(at: float, zone: tzinfo) -> str:
     """Return a time of the schedule for people: `2027-03-28 03:00 CEST`."""
     local = datetime.fromtimestamp(at, zone)
     return local.strftime("%Y-%m-%d %H:%M:%S %Z" if local.second else "%Y-%m-%d %H:%M %Z")
 
 
-class _Decision:
-    """One decision under way."""
+class _JobDecision:
+    """The mutable state while one decision about a job is made."""
 
-    def __init__(self, job: Job, group: Group, now: Now, rules: JobRules) -> None:
+    def __init__(self, job: JobState, group: AgentState, now: JobDecisionInputs, rules: JobRules) -> None:
         self.job = job
         self.group = group
         self.effects: list[Effect] = []
-        self.news: list[Run] = []
+        self.updated_runs: list[JobRun] = []
         self._now = now
         self._rules = rules
 
     @property
-    def _record(self) -> Record:
+    def _record(self) -> JobHistory:
         return self.job.record
 
     @_record.setter
-    def _record(self, record: Record) -> None:
+    def _record(self, record: JobHistory) -> None:
         self.job = replace(self.job, record=record)
 
     @property
-    def _member(self) -> Member | None:
+    def _member(self) -> SupervisedMember | None:
         return self.group.members.get(self._rules.member_id)
 
     @property
-    def _is_live(self) -> bool:
-        return self._member is not None and self._member.state in LIVE
+    def _has_live_process(self) -> bool:
+        return self._member is not None and self._member.state in LIVE_STATES
 
-    def _pass_on(self, *events: Event) -> None:
+    def _forward_events(self, *events: Event) -> None:
         now = self._now
-        self.group, effects = groups.decide(self.group, events, now.monotonic, self._rules.members, now.draw)
+        self.group, effects = groups.decide_group(
+            self.group, events, now.monotonic, self._rules.member_rules, now.random_draw
+        )
         self.effects += effects
 
-    def _stop(self, reason: str) -> None:
-        self._pass_on(MemberFact(member_id=self._rules.member_id, fact=StopRequested(reason=reason)))
+    def _stop_member(self, reason: str) -> None:
+        self._forward_events(MemberFactReported(member_id=self._rules.member_id, fact=StopRequested(reason=reason)))
 
     # Events
 
-    def handle(self, events: Iterable[Event]) -> None:
+    def handle_events(self, events: Iterable[Event]) -> None:
         before, end = self._member, None
         passed: list[Event] = []
         for event in events:
             match event:
                 case RunDue():
-                    self._take(Due(at=None, reason=event.reason, is_patient=True))
-                case MemberFact(fact=StopRequested() as fact):
+                    self._enqueue_run(DueRun(at=None, reason=event.reason, is_patient=True))
+                case MemberFactReported(fact=StopRequested() as fact):
                     if self._record.due is not None:
-                        self._add(Outcome.STOPPED, self._record.due, f"{fact.reason}, before it had started")
+                        self._add_run(JobRunOutcome.STOPPED, self._record.due, f"{fact.reason}, before it had started")
                     self._record = replace(self._record, paused=fact.reason, due=None)
-                    self._give_up_start(fact.reason)
+                    self._cancel_pending_start(fact.reason)
                     passed.append(event)
-                case MemberFact(fact=StartRequested()) | RestartMember() | RestartRolling():
+                case MemberFactReported(fact=StartRequested()) | RestartMember() | RestartRolling():
                     # `restart all` must not run every job.
-                    self._resume()
-                case MemberFact(fact=DrainRequested()) | ReplaceAll():
+                    self._resume_schedule()
+                case MemberFactReported(fact=DrainRequested()) | ReplaceAll():
                     pass
-                case MemberFact(fact=ProcessExited() as fact) if event.member_id == self._rules.member_id:
+                case MemberFactReported(fact=ProcessExited() as fact) if event.member_id == self._rules.member_id:
                     end = fact
                     passed.append(event)
                 case _:
                     passed.append(event)
-        self._pass_on(*passed)
-        if self._rules.member_id not in self.group.configured or self.group.phase is Phase.STOPPING:
-            self._give_up_start(self.group.reason or "no longer placed on this host")
-        self._note_end(before, end)
+        self._forward_events(*passed)
+        if self._rules.member_id not in self.group.configured_fingerprints or self.group.phase is AgentPhase.STOPPING:
+            self._cancel_pending_start(self.group.reason or "no longer placed on this host")
+        self._record_run_end(before, end)
 
-    def _resume(self) -> None:
+    def _resume_schedule(self) -> None:
         if (record := self._record).paused:
-            self._record = replace(record, paused="", covered=coverage.extended(record.covered, self._now.wall))
+            self._record = replace(record, paused="", covered=coverage.extend_coverage(record.covered, self._now.wall))
 
-    def _give_up_start(self, reason: str) -> None:
-        if self.job.awaits_start and (run := self._record.running) is not None:
-            self._end(replace(run, outcome=Outcome.STOPPED, reason=f"{reason}, before it had started"))
+    def _cancel_pending_start(self, reason: str) -> None:
+        if self.job.awaits_start and (run := self._record.current_run) is not None:
+            self._end_run(replace(run, outcome=JobRunOutcome.STOPPED, reason=f"{reason}, before it had started"))
 
-    def _note_end(self, before: Member | None, end: ProcessExited | None) -> None:
-        """Judge the running run if its process is gone."""
-        run = self._record.running
+    def _record_run_end(self, before: SupervisedMember | None, end: ProcessExited | None) -> None:
+        """Record the outcome of the current run if its process is gone."""
+        run = self._record.current_run
         if run is None or self.job.awaits_start:
             return
-        if self._is_live:
-            if self.job.began is None:
-                self.job = replace(self.job, began=self._now.monotonic - max(0.0, self._now.wall - run.at))
+        if self._has_live_process:
+            if self.job.started_at is None:
+                self.job = replace(self.job, started_at=self._now.monotonic - max(0.0, self._now.wall - run.at))
             return
-        if self.job.began is None:
-            self._end(self._unseen(run))
+        if self.job.started_at is None:
+            self._end_run(self._judge_unobserved_run(run))
             return
-        duration_s = self._now.monotonic - self.job.began
-        outcome, reason = self._judged(before, end, duration_s)
-        code, output = (None, "") if end is None else (end.code, end.output[:_LONGEST_TEXT])
-        self._end(replace(run, outcome=outcome, reason=reason, duration_s=duration_s, exit_code=code, output=output))
+        duration_s = self._now.monotonic - self.job.started_at
+        outcome, reason = self._judge_run_end(before, end, duration_s)
+        code, output = (None, "") if end is None else (end.code, end.output[:_MAX_OUTPUT_LENGTH])
+        self._end_run(
+            replace(run, outcome=outcome, reason=reason, duration_s=duration_s, exit_code=code, output=output)
+        )
 
-    def _unseen(self, run: Run) -> Run:
-        """Return a run that has ended before this supervisor took the job over."""
+    def _judge_unobserved_run(self, run: JobRun) -> JobRun:
+        """Return the outcome of a run that has ended before this supervisor adopted the job."""
         member = self._member
         if run.host != self._rules.host:
-            return replace(run, outcome=Outcome.FAILED, reason=f"lost with its host {run.host}")
+            return replace(run, outcome=JobRunOutcome.FAILED, reason=f"lost with its host {run.host}")
         if member is None or member.incarnation == member.retired:
-            return replace(run, outcome=Outcome.FAILED, reason="lost when its host or the cluster went down")
-        return replace(run, outcome=Outcome.UNKNOWN, reason="ended while no supervisor watched it")
+            return replace(run, outcome=JobRunOutcome.FAILED, reason="lost when its host or the cluster went down")
+        return replace(run, outcome=JobRunOutcome.UNKNOWN, reason="ended while no supervisor watched it")
 
-    def _judged(self, before: Member | None, end: ProcessExited | None, duration_s: float) -> tuple[Outcome, str]:
+    def _judge_run_end(
+        self, before: SupervisedMember | None, end: ProcessExited | None, duration_s: float
+    ) -> tuple[JobRunOutcome, str]:
         member, limit_s = self._member, self._rules.spec.max_run_s
         if before is not None and before.state is MemberState.STOPPING:
-            is_overdue = limit_s is not None and duration_s >= limit_s and before.reason == _overdue(limit_s)
-            return Outcome.FAILED if is_overdue else Outcome.STOPPED, before.reason
+            is_overdue = limit_s is not None and duration_s >= limit_s and before.reason == _describe_overdue(limit_s)
+            return JobRunOutcome.FAILED if is_overdue else JobRunOutcome.STOPPED, before.reason
         if end is None:
-            return Outcome.FAILED, "could not start" if member is None else member.cause or member.reason
+            return JobRunOutcome.FAILED, "could not start" if member is None else member.cause or member.reason
         if end.code is None:
-            return Outcome.UNKNOWN, end.reason
-        if end.normal:
+            return JobRunOutcome.UNKNOWN, end.reason
+        if end.is_normal:
             is_daemon = member is not None and not member.completed and bool(member.cause)
-            return (Outcome.FAILED, member.cause) if member and is_daemon else (Outcome.SUCCEEDED, end.reason)
-        return Outcome.FAILED, f"{end.error}; {end.reason}" if end.error else end.reason
+            return (
+                (JobRunOutcome.FAILED, member.cause) if member and is_daemon else (JobRunOutcome.SUCCEEDED, end.reason)
+            )
+        return JobRunOutcome.FAILED, f"{end.error}; {end.reason}" if end.error else end.reason
 
     # The record
 
-    def _add(self, outcome: Outcome, due: Due, reason: str) -> None:
+    def _add_run(self, outcome: JobRunOutcome, due: DueRun, reason: str) -> None:
         number = self._record.runs[-1].number + 1 if self._record.runs else 1
         host = self._rules.host
-        run = Run(number=number, outcome=outcome.value, at=self._now.wall, due_at=due.at, host=host, reason=reason)
+        run = JobRun(number=number, outcome=outcome.value, at=self._now.wall, due_at=due.at, host=host, reason=reason)
         runs = (*self._record.runs, run)
-        old = {each.number for each in runs[:-KEPT_RUNS] if each.outcome != Outcome.RUNNING}
+        old = {each.number for each in runs[:-MAX_KEPT_RUNS] if each.outcome != JobRunOutcome.RUNNING}
         self._record = replace(self._record, runs=tuple(each for each in runs if each.number not in old))
-        if outcome is not Outcome.RUNNING:
-            self._count(run)
+        if outcome is not JobRunOutcome.RUNNING:
+            self._count_run(run)
 
-    def _end(self, run: Run) -> None:
-        run = replace(run, outcome=Outcome(run.outcome).value)
+    def _end_run(self, run: JobRun) -> None:
+        run = replace(run, outcome=JobRunOutcome(run.outcome).value)
         runs = tuple(run if each.number == run.number else each for each in self._record.runs)
-        self.job = replace(self.job, record=replace(self._record, runs=runs), awaits_start=False, began=None)
-        self._count(run)
+        self.job = replace(self.job, record=replace(self._record, runs=runs), awaits_start=False, started_at=None)
+        self._count_run(run)
 
-    def _count(self, run: Run) -> None:
-        record, has_succeeded = self._record, run.outcome == Outcome.SUCCEEDED
+    def _count_run(self, run: JobRun) -> None:
+        record, has_succeeded = self._record, run.outcome == JobRunOutcome.SUCCEEDED
         self._record = replace(
             record,
             totals={**record.totals, run.outcome: record.totals.get(run.outcome, 0) + 1},
             verdict=run if has_succeeded or run.has_failed else record.verdict,
             succeeded_at=self._now.wall if has_succeeded else record.succeeded_at,
         )
-        self.news.append(run)
+        self.updated_runs.append(run)
 
     # Time
 
-    def look_at_clock(self) -> None:
-        """Deal with the times of the schedule that have passed."""
+    def check_schedule(self) -> None:
+        """Handle the times of the schedule that have passed."""
         spec, now, record = self._rules.spec, self._now.wall, self._record
         if record.paused:
             return
         schedule = f"{spec.schedule} {self._rules.zone}"
-        if record.schedule != schedule or coverage.covered_until(record.covered, now) is None:
+        if record.schedule != schedule or coverage.find_covered_until(record.covered, now) is None:
             # A new schedule has missed nothing.
-            record = replace(record, schedule=schedule, covered=coverage.extended(record.covered, now))
-            self.job = replace(self.job, record=record, next_after=None)
-        first = self._next_time()
+            record = replace(record, schedule=schedule, covered=coverage.extend_coverage(record.covered, now))
+            self.job = replace(self.job, record=record, cached_next_time=None)
+        first = self._update_next_time()
         if spec.schedule is None or first is None or first > now:
             return
-        self._record = replace(record, covered=coverage.extended(record.covered, now, first_open=first))
-        self._next_time()
-        recent = first if first >= now - LATE_S else next_time(spec.schedule, now - LATE_S, self._rules.zone)
+        self._record = replace(record, covered=coverage.extend_coverage(record.covered, now, first_open=first))
+        self._update_next_time()
+        recent = (
+            first
+            if first >= now - MAX_START_DELAY_S
+            else find_next_time(spec.schedule, now - MAX_START_DELAY_S, self._rules.zone)
+        )
         catches_up = spec.missed is MissedRuns.CATCH_UP
-        missed = Due(at=first, reason=f"catches up on {self._shown(first)}", is_patient=True)
+        missed = DueRun(at=first, reason=f"catches up on {self._format_time(first)}", is_patient=True)
         if recent != first and not catches_up:
             why = "the cluster did not run, or the clock has jumped"
-            self._add(Outcome.MISSED, missed, f"did not run from {self._shown(first)} on: {why}")
+            self._add_run(JobRunOutcome.MISSED, missed, f"did not run from {self._format_time(first)} on: {why}")
         if recent is not None and recent <= now:
-            self._take(Due(at=recent, reason=f"due at {self._shown(recent)}", is_patient=catches_up))
+            self._enqueue_run(DueRun(at=recent, reason=f"due at {self._format_time(recent)}", is_patient=catches_up))
         elif catches_up:
-            self._take(missed)
+            self._enqueue_run(missed)
 
-    def _next_time(self) -> float | None:
-        until, schedule = coverage.covered_until(self._record.covered, self._now.wall), self._rules.spec.schedule
+    def _update_next_time(self) -> float | None:
+        until, schedule = coverage.find_covered_until(self._record.covered, self._now.wall), self._rules.spec.schedule
         if until is None or schedule is None:
             return None
-        if self.job.next_after is None or self.job.next_after[0] != until:
-            self.job = replace(self.job, next_after=(until, next_time(schedule, until, self._rules.zone)))
-        return None if self.job.next_after is None else self.job.next_after[1]
+        if self.job.cached_next_time is None or self.job.cached_next_time[0] != until:
+            self.job = replace(self.job, cached_next_time=(until, find_next_time(schedule, until, self._rules.zone)))
+        return None if self.job.cached_next_time is None else self.job.cached_next_time[1]
 
-    def _shown(self, at: float) -> str:
-        return time_of_day(at, self._rules.zone)
+    def _format_time(self, at: float) -> str:
+        return format_schedule_time(at, self._rules.zone)
 
-    def _take(self, due: Due) -> None:
-        """Let a run wait for its start. At most one waits, and stands for all that come meanwhile."""
-        if (run := self._record.running) is not None:
+    def _enqueue_run(self, due: DueRun) -> None:
+        """Queue a run for its start. At most one waits, and stands for all that become due meanwhile."""
+        if (run := self._record.current_run) is not None:
             match self._rules.spec.overlapping:
                 case OverlappingRuns.SKIP:
-                    self._add(Outcome.SKIPPED, due, f"{due.reason}, but run {run.number} was not over")
+                    self._add_run(JobRunOutcome.SKIPPED, due, f"{due.reason}, but run {run.number} was not over")
                     return
                 case OverlappingRuns.REPLACE:
-                    self._give_up_start("replaced by the next run")
-                    self._stop("replaced by the next run")
+                    self._cancel_pending_start("replaced by the next run")
+                    self._stop_member("replaced by the next run")
                 case OverlappingRuns.QUEUE:
                     pass
                 case _:
@@ -343,32 +357,32 @@ class _Decision:
         if self._record.due is None or due.at is None:
             self._record = replace(self._record, due=due)
 
-    def stop_overdue(self) -> None:
-        began, limit_s, member = self.job.began, self._rules.spec.max_run_s, self._member
-        is_over = began is not None and limit_s is not None and self._now.monotonic >= began + limit_s
+    def stop_overdue_run(self) -> None:
+        started_at, limit_s, member = self.job.started_at, self._rules.spec.max_run_s, self._member
+        is_over = started_at is not None and limit_s is not None and self._now.monotonic >= started_at + limit_s
         if limit_s is not None and is_over and member is not None and member.wanted:
-            self._stop(_overdue(limit_s))
+            self._stop_member(_describe_overdue(limit_s))
 
-    def start_due(self) -> None:
+    def start_due_run(self) -> None:
         """Put a run that is due into the record, and start its process once the record is safe."""
-        due, can_start = self._record.due, self.group.phase is Phase.RUNNING and not self._is_live
-        if due is not None and self._record.running is None:
-            is_late = due.at is not None and not due.is_patient and self._now.wall >= due.at + LATE_S
+        due, can_start = self._record.due, self.group.phase is AgentPhase.RUNNING and not self._has_live_process
+        if due is not None and self._record.current_run is None:
+            is_late = due.at is not None and not due.is_patient and self._now.wall >= due.at + MAX_START_DELAY_S
             if is_late:
                 why = self.group.reason or "its dependencies were not met"
-                self._add(Outcome.MISSED, due, f"{due.reason}, but could not start: {why}")
+                self._add_run(JobRunOutcome.MISSED, due, f"{due.reason}, but could not start: {why}")
             elif can_start:
-                self._add(Outcome.RUNNING, due, due.reason)
+                self._add_run(JobRunOutcome.RUNNING, due, due.reason)
                 self.job = replace(self.job, awaits_start=True)
             if is_late or can_start:
                 self._record = replace(self._record, due=None)
-        run = self._record.running
-        is_safe = not self._rules.is_floating or self.job.stored == run
+        run = self._record.current_run
+        is_safe = not self._rules.is_floating or self.job.stored_run == run
         if run is not None and self.job.awaits_start and is_safe and can_start:
-            self._pass_on(RunDue(reason=f"run {run.number}, {run.reason}"))
-            self.job = replace(self.job, awaits_start=False, began=self._now.monotonic)
-            self.news.append(run)
+            self._forward_events(RunDue(reason=f"run {run.number}, {run.reason}"))
+            self.job = replace(self.job, awaits_start=False, started_at=self._now.monotonic)
+            self.updated_runs.append(run)
 
 
-def _overdue(limit_s: float) -> str:
+def _describe_overdue(limit_s: float) -> str:
     return f"took longer than maxRunSeconds ({limit_s:g} s)"

@@ -15,29 +15,29 @@ from typing import Final
 
 from cronsim import CronSim
 
-FIELDS: Final = 5
-"""Without the seconds, which may come first."""
-_HOURS: Final = 24
+CRON_FIELD_COUNT: Final = 5
+"""The number of fields in a cron expression, without the seconds that may come first."""
+_HOURS_PER_DAY: Final = 24
 
 
-def next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
+def find_next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
     """Return the first time of a schedule after a moment; None: there is none within 50 years.
 
     Raises:
         cronsim.CronSimError: the schedule is no cron expression.
     """
     # With seconds, cronsim applies no rules of its own to daylight saving.
-    expression = f"0 {schedule}" if len(schedule.split()) == FIELDS else schedule
+    expression = f"0 {schedule}" if len(schedule.split()) == CRON_FIELD_COUNT else schedule
     start = datetime.fromtimestamp(int(after), zone)
     paced = CronSim(expression, start)
-    if len(paced.hours) == _HOURS:
+    if len(paced.hours) == _HOURS_PER_DAY:
         times = (each.timestamp() for each in paced)
     else:
-        times = (_first_moment(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
+        times = (_find_first_moment(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
     return next((at for at in times if at > after), None)
 
 
-def _first_moment(time_of_day: datetime, zone: tzinfo) -> float:
+def _find_first_moment(time_of_day: datetime, zone: tzinfo) -> float:
     """Return the first moment at which the clocks of a zone show this time or a later one."""
     local = time_of_day.replace(tzinfo=zone, fold=0)
     while local.astimezone(UTC).astimezone(zone).replace(tzinfo=None) != local.replace(tzinfo=None):

@@ -1,4 +1,4 @@
-"""The life of one member: its state, the machine that decides on it, and the brand of its process.
+"""The lifecycle of one member: its state, its state machine, and the rlimit tag of its process.
 
 A health check of your own returns a `Health`.
 """

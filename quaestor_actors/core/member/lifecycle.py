@@ -1,4 +1,4 @@
-"""The life of one member: a pure state machine that decides on each event in the life of its process.
+"""The lifecycle of one member: a pure state machine that decides on each event of its process.
 
     pending -> starting -> serving <-> degraded
                   |           |           |
@@ -24,65 +24,72 @@ from dataclasses import replace
 from typing import Any, Final, assert_never
 
 from quaestor_actors.core.member.state import (
-    CHECKED,
-    LIVE,
-    UP,
-    Admitted,
+    CHECKED_STATES,
+    HEALTHY_STATES,
+    LIVE_STATES,
     BecameIdle,
     CompletedElsewhere,
+    CpuWaitMeasured,
     DeadlinePassed,
     DeregisterMember,
     DrainRequested,
     Effect,
-    EndRemains,
+    EndOrphans,
     Fact,
+    ForeignProcessFound,
     Health,
     HealthReported,
-    Kill,
-    Member,
+    KillProcess,
     MemberDone,
     MemberGaveUp,
     MemberRules,
     MemberState,
+    MemberTransition,
     MemoryMeasured,
     PortHeld,
     ProcessExited,
+    ProcessSpawned,
     RegisterMember,
     ReplaceRequested,
     RestartDue,
     RulesChanged,
-    Spawn,
-    Spawned,
     SpawnFailed,
+    SpawnProcess,
+    StartAdmitted,
     StartDeferred,
     StartProbe,
     StartRequested,
-    Step,
     StopProbe,
     StopRequested,
-    StrangerFound,
-    Terminate,
+    SupervisedMember,
+    TerminateProcess,
     UndrainRequested,
-    WaitedForProcessor,
     WatchIdle,
-    own_name,
+    strip_successor_suffix,
 )
-from quaestor_actors.core.restart import RestartType, own_draw, vary
+from quaestor_actors.core.restart import RestartType, compute_jitter_factor, derive_random_for_name
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, SECONDS_PER_HOUR
 
-KILL_AGAIN_S = 1.0
-"""A process that still exists this long after SIGKILL is killed again; nothing else can be done about it."""
+KILL_RETRY_S = 1.0
+"""The seconds after SIGKILL at which a surviving process is killed again; nothing else can be done about it."""
 RECYCLING_SPREAD = 0.1
-"""Part of the recycling interval by which chance varies it, as the original does."""
+"""The fraction by which the recycling interval varies at random, as in the original."""
 
 _WITHOUT_PROCESS: Final[dict[str, Any]] = {"process": None, "foreign": False}
-_FORGIVEN: Final[dict[str, Any]] = {"failures": 0, "failing_since": None, "failed_starts": 0}
-_FORGOTTEN: Final[dict[str, Any]] = {**_FORGIVEN, "cause": "", "failed_at": None, "has_failed_run": False}
-_AS_ASKED = "killed by SIGTERM"
-"""The end of a process that was asked to end, and did so at once."""
+_RESET_FAILURE_COUNTS: Final[dict[str, Any]] = {"failures": 0, "failing_since": None, "failed_starts": 0}
+_RESET_FAILURE_HISTORY: Final[dict[str, Any]] = {
+    **_RESET_FAILURE_COUNTS,
+    "cause": "",
+    "failed_at": None,
+    "has_failed_run": False,
+}
+_SIGTERM_REASON = "killed by SIGTERM"
+"""The exit reason of a process that got the stop signal, and ended at once."""
 
 
-def decide(member: Member, fact: Fact, now: float, rules: MemberRules, draw: float) -> Step:  # noqa: C901, PLR0911, PLR0912 - a table
+def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
+    member: SupervisedMember, fact: Fact, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     """Return the member after a fact, and the effects that the fact calls for, in order.
 
     Args:
@@ -90,59 +97,63 @@ def decide(member: Member, fact: Fact, now: float, rules: MemberRules, draw: flo
         fact: the event.
         now: monotonic seconds.
         rules: the durations and limits of its agent.
-        draw: a random number from 0 to 1; several members may get the same one.
+        random_draw: a random number from 0 to 1; several members may get the same one.
     """
     # A fact may arrive before the deadline of the stable period is handled.
-    member = _forgive(member, now, rules)
+    member = _reset_failures_if_stable(member, now, rules)
     match fact:
         case StartRequested():
-            return _start_requested(member, fact, now)
+            return _on_start_requested(member, fact, now)
         case StopRequested():
-            return _stop_requested(member, fact, now, rules)
+            return _on_stop_requested(member, fact, now, rules)
         case ReplaceRequested():
-            return _replace_requested(member, fact, now, rules)
+            return _on_replace_requested(member, fact, now, rules)
         case DrainRequested():
-            return _drain_requested(member, fact, now, rules)
+            return _on_drain_requested(member, fact, now, rules)
         case UndrainRequested():
-            return _undrain_requested(member, fact, now, rules, draw)
-        case Admitted():
-            return _admitted(member, fact, now, rules)
+            return _on_undrain_requested(member, fact, now, rules, random_draw)
+        case StartAdmitted():
+            return _on_admitted(member, fact, now, rules)
         case RulesChanged():
-            return _rules_changed(member, now, rules, draw)
-        case Spawned():
-            return _spawned(member, fact, now, rules, draw)
-        case StrangerFound():
-            return _stranger_found(member, fact, now, rules, draw)
+            return _on_rules_changed(member, now, rules, random_draw)
+        case ProcessSpawned():
+            return _on_spawned(member, fact, now, rules, random_draw)
+        case ForeignProcessFound():
+            return _on_foreign_process_found(member, fact, now, rules, random_draw)
         case PortHeld():
-            return _port_held(member, fact, now, rules), ()
+            return _on_port_held(member, fact, now, rules), ()
         case StartDeferred():
             return _defer_start(member, fact, now, rules), ()
         case CompletedElsewhere():
             is_awaited = _awaits_process(member, fact.incarnation)
-            return _after_end(member, fact.reason, now, rules, draw, normal=True) if is_awaited else (member, ())
+            return (
+                _apply_restart_policy(member, fact.reason, now, rules, random_draw, is_normal=True)
+                if is_awaited
+                else (member, ())
+            )
         case SpawnFailed():
-            return _spawn_failed(member, fact, now, rules, draw)
+            return _on_spawn_failed(member, fact, now, rules, random_draw)
         case ProcessExited():
-            return _exited(member, fact, now, rules, draw)
+            return _on_process_exited(member, fact, now, rules, random_draw)
         case HealthReported():
-            return _health_reported(member, fact, now, rules, draw)
+            return _on_health_reported(member, fact, now, rules, random_draw)
         case BecameIdle():
-            return _became_idle(member, fact, now, rules)
-        case WaitedForProcessor():
-            return _waited(member, fact, rules), ()
+            return _on_became_idle(member, fact, now, rules)
+        case CpuWaitMeasured():
+            return _on_cpu_wait(member, fact, rules), ()
         case MemoryMeasured():
-            return _memory_measured(member, fact, rules), ()
+            return _on_memory_measured(member, fact, rules), ()
         case DeadlinePassed():
             if member.deadline is None or now < member.deadline:
                 return member, ()
-            return _deadline_passed(member, now, rules, draw)
+            return _on_deadline_passed(member, now, rules, random_draw)
         case _:
             assert_never(fact)
 
 
-def _enter(
-    member: Member, state: MemberState, reason: str, now: float, deadline: float | None, **changes: Any
-) -> Member:
+def _enter_state(
+    member: SupervisedMember, state: MemberState, reason: str, now: float, deadline: float | None, **changes: Any
+) -> SupervisedMember:
     """Return the member in another state, with other fields changed at the same time."""
     return replace(member, state=state, reason=reason, since=now, deadline=deadline, **changes)
 
@@ -150,11 +161,18 @@ def _enter(
 # Starting
 
 
-def _start_requested(member: Member, fact: StartRequested, now: float) -> Step:
+def _on_start_requested(member: SupervisedMember, fact: StartRequested, now: float) -> MemberTransition:
     match member.state:
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED | MemberState.BACKING_OFF:
-            fresh = _enter(
-                member, MemberState.PENDING, fact.reason, now, None, wanted=True, completed=False, **_FORGOTTEN
+            fresh = _enter_state(
+                member,
+                MemberState.PENDING,
+                fact.reason,
+                now,
+                None,
+                wanted=True,
+                completed=False,
+                **_RESET_FAILURE_HISTORY,
             )
             return fresh, ()
         case MemberState.STOPPING | MemberState.DRAINING:
@@ -166,11 +184,11 @@ def _start_requested(member: Member, fact: StartRequested, now: float) -> Step:
             assert_never(member.state)
 
 
-def _admitted(member: Member, fact: Admitted, now: float, rules: MemberRules) -> Step:
+def _on_admitted(member: SupervisedMember, fact: StartAdmitted, now: float, rules: MemberRules) -> MemberTransition:
     if member.state is not MemberState.PENDING or not member.wanted:
         return member, ()
     incarnation = member.incarnation + 1
-    started = _enter(
+    started = _enter_state(
         member,
         MemberState.STARTING,
         member.reason,
@@ -194,67 +212,73 @@ def _admitted(member: Member, fact: Admitted, now: float, rules: MemberRules) ->
         due=None,
         idle_watched=False,
     )
-    return started, (Spawn(member_id=member.member_id, incarnation=incarnation),)
+    return started, (SpawnProcess(member_id=member.member_id, incarnation=incarnation),)
 
 
-def _awaits_process(member: Member, incarnation: int) -> bool:
+def _awaits_process(member: SupervisedMember, incarnation: int) -> bool:
     awaited = member.state in {MemberState.STARTING, MemberState.STOPPING} and member.process is None
     return awaited and not member.foreign and incarnation == member.incarnation
 
 
-def _spawned(member: Member, fact: Spawned, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_spawned(
+    member: SupervisedMember, fact: ProcessSpawned, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     if not _awaits_process(member, fact.incarnation):
         return member, ()
     running = replace(member, process=fact.process, port=fact.port)
     if member.check and member.state is MemberState.STARTING:
         # Its start was deferred.
         reason = member.reason.removesuffix(f"; {member.check}")
-        running = _enter(running, member.state, reason, now, now + rules.startup_deadline_s, check="")
+        running = _enter_state(running, member.state, reason, now, now + rules.startup_deadline_s, check="")
     if member.state is MemberState.STOPPING:
         # The stop was requested during the start, so the new process has to end.
-        return _kill(running, now) if member.forced else _terminate(running, now, rules)
-    if not rules.probed:
-        return _serve(running, running.reason, now, rules, draw)
+        return _kill_process(running, now) if member.forced else _send_stop_signal(running, now, rules)
+    if not rules.has_health_check:
+        return _enter_serving(running, running.reason, now, rules, random_draw)
     return running, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _stranger_found(member: Member, fact: StrangerFound, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_foreign_process_found(
+    member: SupervisedMember, fact: ForeignProcessFound, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     if not _awaits_process(member, fact.incarnation):
         return member, ()
     taken = f"port {fact.port} is taken by {fact.holder}"
     if member.state is MemberState.STOPPING:
-        return _after_end(member, f"{member.reason}; {taken}", now, rules, draw)
-    if not rules.probed:
-        return _after_end(member, taken, now, rules, draw)
+        return _apply_restart_policy(member, f"{member.reason}; {taken}", now, rules, random_draw)
+    if not rules.has_health_check:
+        return _apply_restart_policy(member, taken, now, rules, random_draw)
     found = replace(member, process=fact.process, port=fact.port, foreign=True, reason=taken)
     return found, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _port_held(member: Member, fact: PortHeld, now: float, rules: MemberRules) -> Member:
+def _on_port_held(member: SupervisedMember, fact: PortHeld, now: float, rules: MemberRules) -> SupervisedMember:
     """Give the member that has the port the time to stop."""
-    patience_s = rules.drain_s + rules.shutdown_deadline_s
-    deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, patience_s=patience_s)
+    extra_time_s = rules.drain_s + rules.shutdown_deadline_s
+    deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, extra_time_s=extra_time_s)
     return _defer_start(member, deferred, now, rules)
 
 
-def _defer_start(member: Member, fact: StartDeferred, now: float, rules: MemberRules) -> Member:
+def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rules: MemberRules) -> SupervisedMember:
     """Let a member wait for its process. Its time limits count anew whenever it waits for something else."""
     if member.state is not MemberState.STARTING or not _awaits_process(member, fact.incarnation):
         return member
     since = member.since if fact.reason == member.check else now
-    deadline = None if fact.patience_s is None else since + fact.patience_s + rules.startup_deadline_s
+    deadline = None if fact.extra_time_s is None else since + fact.extra_time_s + rules.startup_deadline_s
     reason = member.reason.removesuffix(f"; {member.check}")
-    return _enter(member, member.state, f"{reason}; {fact.reason}", since, deadline, check=fact.reason)
+    return _enter_state(member, member.state, f"{reason}; {fact.reason}", since, deadline, check=fact.reason)
 
 
-def _spawn_failed(member: Member, fact: SpawnFailed, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_spawn_failed(
+    member: SupervisedMember, fact: SpawnFailed, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     if not _awaits_process(member, fact.incarnation):
         return member, ()
     reason = f"{member.reason}; {fact.reason}" if member.state is MemberState.STOPPING else fact.reason
-    return _after_end(member, reason, now, rules, draw)
+    return _apply_restart_policy(member, reason, now, rules, random_draw)
 
 
-def _waited(member: Member, fact: WaitedForProcessor, rules: MemberRules) -> Member:
+def _on_cpu_wait(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberRules) -> SupervisedMember:
     """Give a starting member the time back that others have taken: a hundred members may start at the same moment."""
     if member.state is not MemberState.STARTING or fact.incarnation != member.incarnation or member.deadline is None:
         return member
@@ -262,122 +286,132 @@ def _waited(member: Member, fact: WaitedForProcessor, rules: MemberRules) -> Mem
     return replace(member, deadline=max(member.deadline, fair))
 
 
-def _start_overdue(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_start_overdue(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
     if member.health is Health.BUSY and not _is_stuck(member, now, rules):
         # It works already: clients that knew its address were faster than its first check.
-        return replace(member, deadline=_stuck_at(member, rules)), ()
+        return replace(member, deadline=_compute_stuck_time(member, rules)), ()
     late = f"did not serve within {rules.startup_deadline_s:g} s"
     if member.foreign:
         check = f": {member.check}" if member.check else ""
-        return _after_end(member, f"{member.reason}, which {late}{check}", now, rules, draw)
+        return _apply_restart_policy(member, f"{member.reason}, which {late}{check}", now, rules, random_draw)
     reason = f"{member.check}; {late}" if member.check else late
     failed_starts = member.failed_starts + (not rules.waits_for_hosts)
-    return _take_down(replace(member, failed_starts=failed_starts), reason, now, rules)
+    return _take_out_of_service(replace(member, failed_starts=failed_starts), reason, now, rules)
 
 
 # Serving
 
 
-def _serve(member: Member, reason: str, now: float, rules: MemberRules, draw: float) -> Step:
+def _enter_serving(
+    member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     """Return the member in service: discoverable, unless an operator has drained it.
 
-    A good health check forgives failed starts. Without health checks they still count.
+    A good health check resets the count of failed starts. Without health checks they still count.
     """
-    failed_starts = 0 if rules.probed else member.failed_starts
-    serving = _enter(member, MemberState.SERVING, reason, now, None, failed_starts=failed_starts, failed_checks=0)
+    failed_starts = 0 if rules.has_health_check else member.failed_starts
+    serving = _enter_state(member, MemberState.SERVING, reason, now, None, failed_starts=failed_starts, failed_checks=0)
     if serving.recycle_at is None:
-        serving = replace(serving, recycle_at=_recycle_at(serving, now, rules, draw))
+        serving = replace(serving, recycle_at=_compute_recycle_time(serving, now, rules, random_draw))
     if serving.drained is not None:
         drained_reason = serving.drained if member.state is MemberState.DEGRADED else f"{serving.drained}; {reason}"
-        return _drain(serving, drained_reason, now, rules)
-    return replace(serving, deadline=_serving_deadline(serving, rules)), _register(serving)
+        return _enter_drained(serving, drained_reason, now, rules)
+    return replace(serving, deadline=_compute_serving_deadline(serving, rules)), _build_register_effects(serving)
 
 
-def _serving_deadline(member: Member, rules: MemberRules) -> float | None:
+def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
     """Return when time alone next changes a member that serves.
 
-    By then its failures are forgiven, or its process is too old, or it was busy for too long.
+    By then its failures are reset, or its process is too old, or it was busy for too long.
     """
     stable_at = member.since + rules.backoff.stable_s if member.failures else None
     # A time that passed while the member did not serve takes effect at once.
-    times = [stable_at, member.recycle_at if member.due is None else None, _stuck_at(member, rules)]
+    times = [stable_at, member.recycle_at if member.due is None else None, _compute_stuck_time(member, rules)]
     return min((at for at in times if at is not None), default=None)
 
 
-def _forgive(member: Member, now: float, rules: MemberRules) -> Member:
+def _reset_failures_if_stable(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
     """Return the member without its failures if it has served for the stable period."""
-    is_stable = member.state in UP and now >= member.since + rules.backoff.stable_s
-    return replace(member, **_FORGIVEN) if member.failures and is_stable else member
+    is_stable = member.state in HEALTHY_STATES and now >= member.since + rules.backoff.stable_s
+    return replace(member, **_RESET_FAILURE_COUNTS) if member.failures and is_stable else member
 
 
-def _register(member: Member) -> tuple[Effect, ...]:
-    """Make the member discoverable, if it has a port."""
+def _build_register_effects(member: SupervisedMember) -> tuple[Effect, ...]:
+    """Return the effects that make the member discoverable; none if it has no port."""
     if member.port is None:
         return ()
     return (RegisterMember(member_id=member.member_id, incarnation=member.incarnation, port=member.port),)
 
 
-def _deregister(member: Member) -> tuple[Effect, ...]:
-    """Make the member undiscoverable."""
+def _build_deregister_effects(member: SupervisedMember) -> tuple[Effect, ...]:
+    """Return the effects that remove the member from discovery."""
     if member.port is None:
         return ()
     return (DeregisterMember(member_id=member.member_id, incarnation=member.incarnation, port=member.port),)
 
 
-def _withdraw(member: Member) -> tuple[Effect, ...]:
-    """Make the member undiscoverable, and end its health checks."""
-    return (*_deregister(member), StopProbe(member_id=member.member_id, incarnation=member.incarnation))
+def _build_withdraw_effects(member: SupervisedMember) -> tuple[Effect, ...]:
+    """Return the effects that remove the member from discovery, and end its health checks."""
+    return (*_build_deregister_effects(member), StopProbe(member_id=member.member_id, incarnation=member.incarnation))
 
 
-def _rules_changed(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
-    is_checked = member.state in CHECKED
-    if not rules.probed and is_checked and member.foreign:
-        return _after_end(
-            member, "its port is taken, and without a health check the process there cannot be used", now, rules, draw
+def _on_rules_changed(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+    is_checked = member.state in CHECKED_STATES
+    if not rules.has_health_check and is_checked and member.foreign:
+        return _apply_restart_policy(
+            member,
+            "its port is taken, and without a health check the process there cannot be used",
+            now,
+            rules,
+            random_draw,
         )
-    if not rules.probed and is_checked and member.state not in UP and member.process is not None:
-        return _serve(member, member.reason, now, rules, draw)
-    if member.state not in UP | {MemberState.DEGRADED}:
+    if not rules.has_health_check and is_checked and member.state not in HEALTHY_STATES and member.process is not None:
+        return _enter_serving(member, member.reason, now, rules, random_draw)
+    if member.state not in HEALTHY_STATES | {MemberState.DEGRADED}:
         return member, ()
-    changed = replace(member, due=None, recycle_at=_recycle_at(member, member.since, rules, draw))
+    changed = replace(member, due=None, recycle_at=_compute_recycle_time(member, member.since, rules, random_draw))
     if changed.state is MemberState.DEGRADED:
         return changed, ()
-    return replace(changed, deadline=_serving_deadline(changed, rules)), ()
+    return replace(changed, deadline=_compute_serving_deadline(changed, rules)), ()
 
 
 # Draining by hand: the member stays up and gets no more requests
 
 
-def _drain_requested(member: Member, fact: DrainRequested, now: float, rules: MemberRules) -> Step:
+def _on_drain_requested(
+    member: SupervisedMember, fact: DrainRequested, now: float, rules: MemberRules
+) -> MemberTransition:
     if member.drained is not None:
         return member, ()
     drained = replace(member, drained=fact.reason)
-    return _drain(drained, fact.reason, now, rules) if member.state is MemberState.SERVING else (drained, ())
+    return _enter_drained(drained, fact.reason, now, rules) if member.state is MemberState.SERVING else (drained, ())
 
 
-def _drain(member: Member, reason: str, now: float, rules: MemberRules) -> Step:
+def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: MemberRules) -> MemberTransition:
     """Return the member out of discovery; its reason will tell the operator when its requests have finished."""
-    drained = _enter(member, MemberState.DRAINED, reason, now, None, idle_watched=True)
-    drained = replace(drained, deadline=_serving_deadline(drained, rules))
-    return drained, (*_deregister(drained), _watch_idle(drained))
+    drained = _enter_state(member, MemberState.DRAINED, reason, now, None, idle_watched=True)
+    drained = replace(drained, deadline=_compute_serving_deadline(drained, rules))
+    return drained, (*_build_deregister_effects(drained), _build_idle_watch(drained))
 
 
-def _undrain_requested(member: Member, fact: UndrainRequested, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_undrain_requested(
+    member: SupervisedMember, fact: UndrainRequested, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     undrained = member if member.drained is None else replace(member, drained=None)
     if member.state is not MemberState.DRAINED:
         return undrained, ()
-    return _serve(undrained, fact.reason, now, rules, draw)
+    return _enter_serving(undrained, fact.reason, now, rules, random_draw)
 
 
-def _watch_idle(member: Member) -> WatchIdle:
+def _build_idle_watch(member: SupervisedMember) -> WatchIdle:
     return WatchIdle(member_id=member.member_id, incarnation=member.incarnation)
 
 
-def _became_idle(member: Member, fact: BecameIdle, now: float, rules: MemberRules) -> Step:
+def _on_became_idle(member: SupervisedMember, fact: BecameIdle, now: float, rules: MemberRules) -> MemberTransition:
     if fact.incarnation != member.incarnation:
         return member, ()
     if member.state is MemberState.DRAINING:
-        return _terminate(member, now, rules)
+        return _send_stop_signal(member, now, rules)
     if member.state is MemberState.DRAINED:
         return replace(member, idle_watched=False, reason=f"{member.drained}; {fact.detail}"), ()
     return replace(member, idle_watched=False), ()
@@ -386,21 +420,23 @@ def _became_idle(member: Member, fact: BecameIdle, now: float, rules: MemberRule
 # Recycling: a healthy process is replaced because of its age or size, once it is idle
 
 
-def _recycle_at(member: Member, now: float, rules: MemberRules, draw: float) -> float | None:
+def _compute_recycle_time(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> float | None:
     """Return when a process that serves from now on is too old; None: never."""
     if rules.recycling_interval_s <= 0 or member.foreign:
         return None
-    return now + rules.recycling_interval_s * vary(RECYCLING_SPREAD, own_draw(draw, member.member_id))
+    return now + rules.recycling_interval_s * compute_jitter_factor(
+        RECYCLING_SPREAD, derive_random_for_name(random_draw, member.member_id)
+    )
 
 
-def _mark_old(member: Member, now: float, rules: MemberRules) -> Member:
+def _mark_due_if_too_old(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
     if member.recycle_at is not None and now >= member.recycle_at and member.due is None:
         hours = rules.recycling_interval_s / SECONDS_PER_HOUR
         member = replace(member, due=f"it is older than {hours:.3g} h")
-    return replace(member, deadline=_serving_deadline(member, rules))
+    return replace(member, deadline=_compute_serving_deadline(member, rules))
 
 
-def _memory_measured(member: Member, fact: MemoryMeasured, rules: MemberRules) -> Member:
+def _on_memory_measured(member: SupervisedMember, fact: MemoryMeasured, rules: MemberRules) -> SupervisedMember:
     is_current = fact.incarnation == member.incarnation and not member.foreign
     if not is_current or not 0 < rules.recycling_bytes < fact.resident_bytes:
         return member
@@ -411,52 +447,58 @@ def _memory_measured(member: Member, fact: MemoryMeasured, rules: MemberRules) -
 # Health checks
 
 
-def _health_reported(member: Member, fact: HealthReported, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_health_reported(
+    member: SupervisedMember, fact: HealthReported, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     if fact.incarnation != member.incarnation:
         return member, ()
-    if member.state not in CHECKED or (member.process is None and not member.foreign):
+    if member.state not in CHECKED_STATES or (member.process is None and not member.foreign):
         return member, ()
     was_asked = member.check_pending
     was_unreachable = member.health is fact.health is Health.UNREACHABLE
     had_failed = member.health in {Health.NOT_SERVING, Health.TIMEOUT}
     member = replace(member, health=fact.health, check=fact.detail, check_pending=False)
     if fact.health is Health.BUSY:
-        return _busy(member, now, rules, draw)
+        return _on_busy(member, now, rules, random_draw)
     if fact.health is Health.SERVING:
-        return _healthy(member, fact.detail, now, rules, draw)
+        return _on_healthy(member, fact.detail, now, rules, random_draw)
     member = replace(member, busy_since=None)
     if member.state is MemberState.STARTING:
         if member.foreign:
-            return _after_end(member, f"{member.reason}, which does not serve: {fact.detail}", now, rules, draw)
+            return _apply_restart_policy(
+                member, f"{member.reason}, which does not serve: {fact.detail}", now, rules, random_draw
+            )
         return member, ()
     if member.state is MemberState.DEGRADED and not was_asked and (was_unreachable or had_failed):
         # The same failed check, with another explanation.
         return replace(member, reason=fact.detail), ()
     if fact.health is not Health.UNREACHABLE:
-        return _check_failed(member, now, rules, draw)
+        return _on_check_failed(member, now, rules, random_draw)
     # While the process lives, the connection may come back. The deadline decides whether it did.
-    return _degrade(member, now, rules.response_timeout_s)
+    return _enter_degraded(member, now, rules.response_timeout_s)
 
 
-def _healthy(member: Member, detail: str, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_healthy(
+    member: SupervisedMember, detail: str, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     busy_since, member = member.busy_since, replace(member, busy_since=None)
     match member.state:
         case MemberState.STARTING:
             # While a member serves, its reason still says why its process was started.
-            taken_over = f"{member.reason}; it serves, and is adopted; end it if it is another program"
-            reason = taken_over if member.foreign else member.reason
-            return _serve(member, reason, now, rules, draw)
+            adopted_reason = f"{member.reason}; it serves, and is adopted; end it if it is another program"
+            reason = adopted_reason if member.foreign else member.reason
+            return _enter_serving(member, reason, now, rules, random_draw)
         case MemberState.DEGRADED:
-            return _serve(member, detail, now, rules, draw)
+            return _enter_serving(member, detail, now, rules, random_draw)
         case _:
             member = replace(member, failed_checks=0)
             if busy_since is None:
                 return member, ()
             reason = f"was busy for {now - busy_since:.0f} s" if member.drained is None else member.reason
-            return replace(member, reason=reason, deadline=_serving_deadline(member, rules)), ()
+            return replace(member, reason=reason, deadline=_compute_serving_deadline(member, rules)), ()
 
 
-def _busy(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_busy(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
     """Leave a member alone that works and has no time for its check; balancers see for themselves how full it is."""
     if member.busy_since is None:
         member = replace(member, busy_since=now)
@@ -465,182 +507,206 @@ def _busy(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
             return member, ()
         case MemberState.DEGRADED if member.failed_checks == 0:
             # Only its connection had ended, and now there is a new one.
-            return _serve(member, _busy_reason(member, rules), now, rules, draw)
+            return _enter_serving(member, _describe_busy(member, rules), now, rules, random_draw)
         case MemberState.DEGRADED:
-            return replace(member, reason=_busy_reason(member, rules), deadline=_stuck_at(member, rules)), ()
+            return replace(
+                member, reason=_describe_busy(member, rules), deadline=_compute_stuck_time(member, rules)
+            ), ()
         case _:
-            reason = _busy_reason(member, rules) if member.drained is None else member.reason
-            return replace(member, reason=reason, deadline=_serving_deadline(member, rules)), ()
+            reason = _describe_busy(member, rules) if member.drained is None else member.reason
+            return replace(member, reason=reason, deadline=_compute_serving_deadline(member, rules)), ()
 
 
-def _busy_reason(member: Member, rules: MemberRules) -> str:
-    return f"busy: {member.check}; replaced if that lasts for {rules.busy_s:g} s"
+def _describe_busy(member: SupervisedMember, rules: MemberRules) -> str:
+    return f"busy: {member.check}; replaced if that lasts for {rules.max_busy_s:g} s"
 
 
-def _stuck_at(member: Member, rules: MemberRules) -> float | None:
+def _compute_stuck_time(member: SupervisedMember, rules: MemberRules) -> float | None:
     """Return when a busy member has made no progress for too long; None: it is not busy."""
-    return member.busy_since + rules.busy_s if member.busy_since is not None and rules.probed else None
+    return member.busy_since + rules.max_busy_s if member.busy_since is not None and rules.has_health_check else None
 
 
-def _is_stuck(member: Member, now: float, rules: MemberRules) -> bool:
-    at = _stuck_at(member, rules)
+def _is_stuck(member: SupervisedMember, now: float, rules: MemberRules) -> bool:
+    at = _compute_stuck_time(member, rules)
     return at is not None and now >= at
 
 
-def _stuck(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
-    return _unhealthy(member, f"answered no health check for {rules.busy_s:g} s; unhealthy", now, rules, draw)
+def _on_stuck(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+    return _on_unhealthy(
+        member, f"answered no health check for {rules.max_busy_s:g} s; unhealthy", now, rules, random_draw
+    )
 
 
-def _degrade(member: Member, now: float, patience_s: float) -> Step:
-    return _enter(member, MemberState.DEGRADED, member.check, now, now + patience_s), _deregister(member)
+def _enter_degraded(member: SupervisedMember, now: float, timeout_s: float) -> MemberTransition:
+    return _enter_state(member, MemberState.DEGRADED, member.check, now, now + timeout_s), _build_deregister_effects(
+        member
+    )
 
 
-def _still_degraded(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_degraded_deadline(
+    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     """Judge a member whose time to recover is over, or have it checked again."""
     if member.health is Health.BUSY:
         if _is_stuck(member, now, rules):
-            return _stuck(member, now, rules, draw)
-        return replace(member, deadline=_stuck_at(member, rules)), ()
+            return _on_stuck(member, now, rules, random_draw)
+        return replace(member, deadline=_compute_stuck_time(member, rules)), ()
     if member.health is Health.UNREACHABLE and not member.check_pending:
         member = replace(member, failed_checks=member.failed_checks + 1)
         if member.failed_checks >= rules.failure_threshold:
-            return _unhealthy(member, f"{member.reason}; unhealthy", now, rules, draw)
+            return _on_unhealthy(member, f"{member.reason}; unhealthy", now, rules, random_draw)
     # A new watch reports its first verdict even if that is the same as before.
     again = replace(member, check_pending=True, deadline=now + rules.probe_interval_s)
     stop = StopProbe(member_id=member.member_id, incarnation=member.incarnation)
     return again, (stop, StartProbe(member_id=member.member_id, incarnation=member.incarnation))
 
 
-def _check_failed(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_check_failed(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
     member = replace(member, failed_checks=member.failed_checks + 1)
     if member.failed_checks < rules.failure_threshold:
-        return _degrade(member, now, rules.probe_interval_s)
+        return _enter_degraded(member, now, rules.probe_interval_s)
     times = "" if rules.failure_threshold == 1 else f" {member.failed_checks} times in a row"
-    return _unhealthy(member, f"{member.check}; unhealthy{times}", now, rules, draw)
+    return _on_unhealthy(member, f"{member.check}; unhealthy{times}", now, rules, random_draw)
 
 
-def _unhealthy(member: Member, reason: str, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_unhealthy(
+    member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     if member.foreign:
-        return _after_end(member, f"{reason}; its process is not this cluster's and keeps running", now, rules, draw)
-    return _take_down(member, reason, now, rules)
+        return _apply_restart_policy(
+            member, f"{reason}; its process is not this cluster's and keeps running", now, rules, random_draw
+        )
+    return _take_out_of_service(member, reason, now, rules)
 
 
 # Stopping: deregister, drain, signal, kill
 
 
-def _stop_requested(member: Member, fact: StopRequested, now: float, rules: MemberRules) -> Step:
+def _on_stop_requested(
+    member: SupervisedMember, fact: StopRequested, now: float, rules: MemberRules
+) -> MemberTransition:
     forced = member.forced or fact.force
     member = replace(
-        member, wanted=False, planned=False, forced=forced, afterwards=fact.afterwards, has_failed_run=False
+        member, wanted=False, planned=False, forced=forced, afterwards=fact.final_state, has_failed_run=False
     )
     match member.state:
         case MemberState.PENDING | MemberState.BACKING_OFF | MemberState.FAILED:
-            return _enter(member, fact.afterwards, fact.reason, now, None), _end_remains(member)
+            return _enter_state(member, fact.final_state, fact.reason, now, None), _build_orphan_cleanup(member)
         case MemberState.STOPPED:
-            return member, _end_remains(member)
+            return member, _build_orphan_cleanup(member)
         case MemberState.STARTING | MemberState.SERVING | MemberState.DRAINED | MemberState.DEGRADED:
-            return _take_down(member, fact.reason, now, rules, force=fact.force)
+            return _take_out_of_service(member, fact.reason, now, rules, force=fact.force)
         case MemberState.DRAINING | MemberState.STOPPING:
-            if fact.afterwards is MemberState.FAILED:
+            if fact.final_state is MemberState.FAILED:
                 member = replace(member, reason=fact.reason)
-            return _kill(member, now) if fact.force else (member, ())
+            return _kill_process(member, now) if fact.force else (member, ())
         case _:
             assert_never(member.state)
 
 
-def _replace_requested(member: Member, fact: ReplaceRequested, now: float, rules: MemberRules) -> Step:
-    if not member.wanted or member.state not in LIVE:
+def _on_replace_requested(
+    member: SupervisedMember, fact: ReplaceRequested, now: float, rules: MemberRules
+) -> MemberTransition:
+    if not member.wanted or member.state not in LIVE_STATES:
         return member, ()
-    if fact.by_hand:
-        member = replace(member, **_FORGOTTEN)
+    if fact.is_by_operator:
+        member = replace(member, **_RESET_FAILURE_HISTORY)
     if member.state in {MemberState.DRAINING, MemberState.STOPPING}:
         return replace(member, planned=True), ()
-    return _take_down(replace(member, planned=True), fact.reason, now, rules)
+    return _take_out_of_service(replace(member, planned=True), fact.reason, now, rules)
 
 
-def _take_down(member: Member, reason: str, now: float, rules: MemberRules, *, force: bool = False) -> Step:
+def _take_out_of_service(
+    member: SupervisedMember, reason: str, now: float, rules: MemberRules, *, force: bool = False
+) -> MemberTransition:
     """Take a member out of service: stop its process, or let it go if the cluster did not start it."""
     if not member.foreign:
-        return _stop(member, reason, now, rules, force=force)
+        return _begin_stop(member, reason, now, rules, force=force)
     released = f"{reason}; its process is not this cluster's and keeps running"
-    effects = _withdraw(member)
+    effects = _build_withdraw_effects(member)
     member = replace(member, **_WITHOUT_PROCESS)
     if member.wanted:
-        return _enter(member, MemberState.PENDING, released, now, None, planned=False), effects
-    return _enter(member, member.afterwards, released, now, None), effects
+        return _enter_state(member, MemberState.PENDING, released, now, None, planned=False), effects
+    return _enter_state(member, member.afterwards, released, now, None), effects
 
 
-def _stop(member: Member, reason: str, now: float, rules: MemberRules, *, force: bool) -> Step:
+def _begin_stop(
+    member: SupervisedMember, reason: str, now: float, rules: MemberRules, *, force: bool
+) -> MemberTransition:
     """Begin to stop a process of this cluster.
 
     Only a process that has served and still answers may have requests to finish. A process that hangs is killed at
-    once: it would not react to the polite signal.
+    once: it would not react to the stop signal.
     """
-    effects = _withdraw(member)
+    effects = _build_withdraw_effects(member)
     answers = member.health not in {Health.TIMEOUT, Health.UNREACHABLE}
-    has_served = member.state in UP | {MemberState.DEGRADED}
+    has_served = member.state in HEALTHY_STATES | {MemberState.DEGRADED}
     has_requests = has_served and answers
-    hangs = has_served and rules.knows_busy and member.health is Health.TIMEOUT
-    stopping = _enter(member, MemberState.STOPPING, reason, now, None)
+    hangs = has_served and rules.can_detect_busy and member.health is Health.TIMEOUT
+    stopping = _enter_state(member, MemberState.STOPPING, reason, now, None)
     if force or hangs:
-        stopping, caused = _kill(stopping, now)
+        stopping, caused = _kill_process(stopping, now)
     elif has_requests and rules.drain_s > 0:
-        stopping = _enter(member, MemberState.DRAINING, reason, now, now + rules.drain_s)
-        caused = (_watch_idle(member),)
+        stopping = _enter_state(member, MemberState.DRAINING, reason, now, now + rules.drain_s)
+        caused = (_build_idle_watch(member),)
     else:
-        stopping, caused = _terminate(stopping, now, rules)
+        stopping, caused = _send_stop_signal(stopping, now, rules)
     return stopping, (*effects, *caused)
 
 
-def _terminate(member: Member, now: float, rules: MemberRules) -> Step:
-    """Send the polite signal to the process group, and set the deadline after which it is killed."""
+def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) -> MemberTransition:
+    """Send the stop signal to the process group, and set the deadline after which it is killed."""
     if rules.shutdown_deadline_s <= 0:
-        return _kill(member, now)
+        return _kill_process(member, now)
     asked = replace(member, state=MemberState.STOPPING, deadline=now + rules.shutdown_deadline_s)
     if member.process is None:
-        # Its start is still under way; `_spawned` sends the signal.
+        # Its start is still under way; `_on_spawned` sends the signal.
         return asked, ()
-    return asked, (Terminate(member_id=member.member_id, process=member.process),)
+    return asked, (TerminateProcess(member_id=member.member_id, process=member.process),)
 
 
-def _kill(member: Member, now: float) -> Step:
-    """End the process group without asking."""
+def _kill_process(member: SupervisedMember, now: float) -> MemberTransition:
+    """Kill the process group at once, without the stop signal."""
     if member.process is None:
-        return replace(member, deadline=now + KILL_AGAIN_S), ()
-    killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_AGAIN_S)
-    return killed, (Kill(member_id=member.member_id, process=member.process),)
+        return replace(member, deadline=now + KILL_RETRY_S), ()
+    killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_S)
+    return killed, (KillProcess(member_id=member.member_id, process=member.process),)
 
 
-def _end_remains(member: Member) -> tuple[Effect, ...]:
-    """End the processes that a member started and left behind."""
+def _build_orphan_cleanup(member: SupervisedMember) -> tuple[Effect, ...]:
+    """Return the effects that end the processes that a member started and left behind."""
     if not member.incarnation:
         return ()
-    # While one process takes the place of another, what the other has started goes on.
-    only = None if own_name(member.member_id) == member.member_id else member.incarnation
-    return (EndRemains(member_id=member.member_id, incarnation=only, force=member.forced),)
+    # While one process takes the place of another, what the other has started keeps running.
+    only = None if strip_successor_suffix(member.member_id) == member.member_id else member.incarnation
+    return (EndOrphans(member_id=member.member_id, incarnation=only, force=member.forced),)
 
 
-# The end of a process: nothing follows, or a new process, at once or after a pause, or the member is given up
+# The end of a process: nothing follows, or a new process, at once or after a delay, or the member is given up
 
 
-def _exited(member: Member, fact: ProcessExited, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_process_exited(
+    member: SupervisedMember, fact: ProcessExited, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     if fact.incarnation != member.incarnation or member.process is None:
         return member, ()
     was_asked = member.state in {MemberState.STOPPING, MemberState.DRAINING}
     reason = fact.reason
     if was_asked:
-        reason = member.reason if fact.reason == _AS_ASKED else f"{member.reason}; {fact.reason}"
-    if (member.wanted or rules.is_one_off) and not member.planned and not fact.normal:
+        reason = member.reason if fact.reason == _SIGTERM_REASON else f"{member.reason}; {fact.reason}"
+    if (member.wanted or rules.is_one_off) and not member.planned and not fact.is_normal:
         reason = _with_output(reason, fact, was_asked=was_asked)
-    if not was_asked and _is_daemon(member, fact, now, rules):
+    if not was_asked and _has_daemonized(member, fact, now, rules):
         # Without the end of the daemon, each restart would leave one more.
-        reason = f"{reason}, and left {fact.left} running: it has to stay in the foreground"
-        after, effects = _after_end(replace(member, state=MemberState.STARTING), reason, now, rules, draw)
-        return after, (*effects, *_end_remains(member))
-    if rules.is_one_off and fact.code is None and not fact.normal and not was_asked and not member.foreign:
+        reason = f"{reason}, and left {fact.leftover_process} running: it has to stay in the foreground"
+        after, effects = _apply_restart_policy(
+            replace(member, state=MemberState.STARTING), reason, now, rules, random_draw
+        )
+        return after, (*effects, *_build_orphan_cleanup(member))
+    if rules.is_one_off and fact.code is None and not fact.is_normal and not was_asked and not member.foreign:
         # Others wait for its result.
         member = replace(member, planned=True, reason="the exit code of its last run was lost with its supervisor")
-    return _after_end(member, reason, now, rules, draw, normal=fact.normal and not was_asked)
+    return _apply_restart_policy(member, reason, now, rules, random_draw, is_normal=fact.is_normal and not was_asked)
 
 
 def _with_output(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
@@ -650,36 +716,56 @@ def _with_output(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
     return f"{reason} (last output: {fact.output})" if fact.output else reason
 
 
-def _is_daemon(member: Member, fact: ProcessExited, now: float, rules: MemberRules) -> bool:
-    """Return whether a process exited normally soon after its start, and goes on in the background."""
+def _has_daemonized(member: SupervisedMember, fact: ProcessExited, now: float, rules: MemberRules) -> bool:
+    """Return whether a process exited normally soon after its start, and left a daemon in the background."""
     is_new = member.state is MemberState.STARTING or now < member.since + rules.startup_deadline_s
-    return bool(fact.left) and fact.normal and is_new and member.wanted and not member.planned
+    return bool(fact.leftover_process) and fact.is_normal and is_new and member.wanted and not member.planned
 
 
-def _after_end(
-    member: Member, reason: str, now: float, rules: MemberRules, draw: float, *, normal: bool = False
-) -> Step:
+def _apply_restart_policy(
+    member: SupervisedMember,
+    reason: str,
+    now: float,
+    rules: MemberRules,
+    random_draw: float,
+    *,
+    is_normal: bool = False,
+) -> MemberTransition:
     """Return the member without its process, and what follows by its restart type."""
-    effects = _withdraw(member)
+    effects = _build_withdraw_effects(member)
     if not member.wanted:
-        stopped = _enter(member, member.afterwards, reason, now, None, **_WITHOUT_PROCESS)
-        return stopped, (*effects, *_end_remains(member))
+        stopped = _enter_state(member, member.afterwards, reason, now, None, **_WITHOUT_PROCESS)
+        return stopped, (*effects, *_build_orphan_cleanup(member))
     if member.planned:
-        return _enter(member, MemberState.PENDING, member.reason, now, None, planned=False, **_WITHOUT_PROCESS), effects
-    if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and normal):
+        return _enter_state(
+            member, MemberState.PENDING, member.reason, now, None, planned=False, **_WITHOUT_PROCESS
+        ), effects
+    if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and is_normal):
         done = f"{reason}; not restarted, because its restart type is {rules.restart.value}"
-        failed: dict[str, Any] = {} if normal else {"cause": reason, "failed_at": now, "has_failed_run": True}
-        stopped = _enter(
-            member, MemberState.STOPPED, done, now, None, wanted=False, completed=normal, **failed, **_WITHOUT_PROCESS
+        failed: dict[str, Any] = {} if is_normal else {"cause": reason, "failed_at": now, "has_failed_run": True}
+        stopped = _enter_state(
+            member,
+            MemberState.STOPPED,
+            done,
+            now,
+            None,
+            wanted=False,
+            completed=is_normal,
+            **failed,
+            **_WITHOUT_PROCESS,
         )
         return stopped, (*effects, MemberDone(member_id=member.member_id, reason=reason))
-    again, caused = _try_again(member, reason, now, rules, draw)
+    again, caused = _restart_or_give_up(member, reason, now, rules, random_draw)
     return again, (*effects, *caused)
 
 
-def _try_again(member: Member, reason: str, now: float, rules: MemberRules, draw: float) -> Step:
+def _restart_or_give_up(
+    member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     failures = member.failures + 1
-    failed_starts = 0 if member.state in UP else member.failed_starts + (member.state is MemberState.STARTING)
+    failed_starts = (
+        0 if member.state in HEALTHY_STATES else member.failed_starts + (member.state is MemberState.STARTING)
+    )
     counts = {
         "cause": reason,
         "failed_at": now,
@@ -691,37 +777,39 @@ def _try_again(member: Member, reason: str, now: float, rules: MemberRules, draw
     if failed_starts >= max(1, rules.startup_retries):
         given_up = f"{reason}; given up after {failed_starts} failed starts in a row"
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
-        return _enter(member, MemberState.FAILED, given_up, now, None, **counts), (notice,)
+        return _enter_state(member, MemberState.FAILED, given_up, now, None, **counts), (notice,)
     due = RestartDue(member_id=member.member_id, reason=reason)
-    delay_s = rules.backoff.delay_s(failures, own_draw(draw, member.member_id))
+    delay_s = rules.backoff.compute_delay_s(failures, derive_random_for_name(random_draw, member.member_id))
     if delay_s == 0.0:
-        return _enter(member, MemberState.PENDING, f"{reason}; restarted", now, None, **counts), (due,)
+        return _enter_state(member, MemberState.PENDING, f"{reason}; restarted", now, None, **counts), (due,)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:.3g} s"
-    return _enter(member, MemberState.BACKING_OFF, waiting, now, now + delay_s, **counts), (due,)
+    return _enter_state(member, MemberState.BACKING_OFF, waiting, now, now + delay_s, **counts), (due,)
 
 
 # Time
 
 
-def _deadline_passed(member: Member, now: float, rules: MemberRules, draw: float) -> Step:
+def _on_deadline_passed(
+    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     match member.state:
         case MemberState.STARTING:
-            return _start_overdue(member, now, rules, draw)
+            return _on_start_overdue(member, now, rules, random_draw)
         case MemberState.SERVING | MemberState.DRAINED:
             if _is_stuck(member, now, rules):
-                return _stuck(member, now, rules, draw)
-            return _mark_old(member, now, rules), ()
+                return _on_stuck(member, now, rules, random_draw)
+            return _mark_due_if_too_old(member, now, rules), ()
         case MemberState.DEGRADED:
-            return _still_degraded(member, now, rules, draw)
+            return _on_degraded_deadline(member, now, rules, random_draw)
         case MemberState.DRAINING:
             late = replace(member, reason=f"{member.reason}; requests still running after {rules.drain_s:g} s")
-            return _terminate(late, now, rules)
+            return _send_stop_signal(late, now, rules)
         case MemberState.STOPPING:
             late = replace(member, deadline=None)
-            return _kill(late, now)
+            return _kill_process(late, now)
         case MemberState.BACKING_OFF:
             reason = f"{member.cause}; restarted after failure {member.failures} in a row"
-            return _enter(member, MemberState.PENDING, reason, now, None), ()
+            return _enter_state(member, MemberState.PENDING, reason, now, None), ()
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED:
             return replace(member, deadline=None), ()
         case _:
@@ -731,54 +819,56 @@ def _deadline_passed(member: Member, now: float, rules: MemberRules, draw: float
 # A new supervisor takes over
 
 
-def resume(member: Member, *, alive: bool, now: float, rules: MemberRules, draw: float) -> Step:
+def resume_member(
+    member: SupervisedMember, *, is_alive: bool, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     """Return a member of a supervisor that died, and the effects that bring its process in line with its state.
 
     The predecessor may have performed any of these effects already.
 
     Args:
         member: its state, as the predecessor wrote it down.
-        alive: whether the recorded process still runs, by its pid and start time.
-        now: see `decide`.
-        rules: see `decide`.
-        draw: see `decide`.
+        is_alive: whether the recorded process still runs, by its pid and start time.
+        now: see `decide_member`.
+        rules: see `decide_member`.
+        random_draw: see `decide_member`.
     """
-    member = replace(_forgive(member, now, rules), idle_watched=False)
-    if member.state not in LIVE:
-        remains = _end_remains(member) if not member.wanted and not member.completed else ()
-        return member, (*(_withdraw(member) if member.port is not None else ()), *remains)
+    member = replace(_reset_failures_if_stable(member, now, rules), idle_watched=False)
+    if member.state not in LIVE_STATES:
+        orphan_cleanup = _build_orphan_cleanup(member) if not member.wanted and not member.completed else ()
+        return member, (*(_build_withdraw_effects(member) if member.port is not None else ()), *orphan_cleanup)
     if member.is_deferred:
-        return member, (Spawn(member_id=member.member_id, incarnation=member.incarnation),)
+        return member, (SpawnProcess(member_id=member.member_id, incarnation=member.incarnation),)
     if member.process is None and not member.foreign:
         lost = SpawnFailed(incarnation=member.incarnation, reason="its supervisor ended while starting it")
-        return _spawn_failed(member, lost, now, rules, draw)
-    if member.process is not None and not alive:
+        return _on_spawn_failed(member, lost, now, rules, random_draw)
+    if member.process is not None and not is_alive:
         exited = ProcessExited(
             incarnation=member.incarnation, reason="its process ended while no supervisor watched it"
         )
-        return _exited(member, exited, now, rules, draw)
-    if member.state is MemberState.STARTING and not rules.probed:
-        return _serve(member, member.reason, now, rules, draw)
+        return _on_process_exited(member, exited, now, rules, random_draw)
+    if member.state is MemberState.STARTING and not rules.has_health_check:
+        return _enter_serving(member, member.reason, now, rules, random_draw)
     if member.state is MemberState.DRAINED:
         member = replace(member, idle_watched=True)
-    return member, _resumed(member, rules)
+    return member, _build_resume_effects(member, rules)
 
 
-def _resumed(member: Member, rules: MemberRules) -> tuple[Effect, ...]:
-    probe = (StartProbe(member_id=member.member_id, incarnation=member.incarnation),) if rules.probed else ()
+def _build_resume_effects(member: SupervisedMember, rules: MemberRules) -> tuple[Effect, ...]:
+    probe = (StartProbe(member_id=member.member_id, incarnation=member.incarnation),) if rules.has_health_check else ()
     match member.state:
         case MemberState.SERVING:
-            return (*probe, *_register(member))
+            return (*probe, *_build_register_effects(member))
         case MemberState.DRAINED:
-            return (*_deregister(member), *probe, _watch_idle(member))
+            return (*_build_deregister_effects(member), *probe, _build_idle_watch(member))
         case MemberState.DRAINING:
-            return (*_withdraw(member), _watch_idle(member))
+            return (*_build_withdraw_effects(member), _build_idle_watch(member))
         case MemberState.STOPPING if member.process is not None:
-            asked: Effect = Terminate(member_id=member.member_id, process=member.process)
-            polite = rules.shutdown_deadline_s > 0 and not member.forced
-            end = asked if polite else Kill(member_id=member.member_id, process=member.process)
-            return (*_withdraw(member), end)
+            asked: Effect = TerminateProcess(member_id=member.member_id, process=member.process)
+            uses_stop_signal = rules.shutdown_deadline_s > 0 and not member.forced
+            end = asked if uses_stop_signal else KillProcess(member_id=member.member_id, process=member.process)
+            return (*_build_withdraw_effects(member), end)
         case MemberState.DEGRADED:
-            return (*_deregister(member), *probe)
+            return (*_build_deregister_effects(member), *probe)
         case _:
             return probe

@@ -1,6 +1,7 @@
 """The state of a member, the facts that change it, and the effects that follow.
 
-`core.member.lifecycle` decides with them. State files hold the fields of `Member` and the values of the enumerations.
+`core.member.lifecycle` decides with them. State files hold the fields of `SupervisedMember` and the values of the
+enumerations.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, Resta
 
 
 class MemberState(StrEnum):
-    """Where a member is in its life; docs/lifecycle.md explains each state."""
+    """The state of a member in its lifecycle; docs/lifecycle.md explains each state."""
 
     PENDING = "pending"
     STARTING = "starting"
@@ -52,15 +53,15 @@ class MemberRules:
     drain_s: float = 0.0
     startup_retries: int = 25
     waits_for_hosts: bool = False
-    """A member serves only together with those of other hosts. So a start that is merely late has not failed."""
-    probed: bool = True
-    """False: a member serves as long as its process lives."""
+    """Whether a member serves only together with those of other hosts, so that a late start has not failed."""
+    has_health_check: bool = True
+    """Whether members have a health check. Without one, a member serves as long as its process lives."""
     probe_interval_s: float = 30.0
     failure_threshold: int = 1
-    busy_s: float = 600.0
-    """A busy member that answers no health check for this long is unhealthy."""
-    knows_busy: bool = False
-    """The health check tells busy members from hung ones. A hung member is killed at once: it cannot react."""
+    max_busy_s: float = 600.0
+    """The seconds without an answer to a health check after which a busy member is unhealthy."""
+    can_detect_busy: bool = False
+    """Whether the health check tells busy members from hung ones. A hung one cannot react, and is killed at once."""
     restart: RestartType = RestartType.PERMANENT
     backoff: Backoff = field(default_factory=Backoff)
     recycling_interval_s: float = 0.0
@@ -70,27 +71,27 @@ class MemberRules:
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
     essential: bool = False
     start_concurrency: int | None = None
-    takes_turns: bool = False
-    """Its members also wait for those of other agents that start."""
-    """How many members may be starting at the same time; None: all."""
+    """The most members that may be starting at the same time; None: all."""
+    needs_start_slot: bool = False
+    """Whether the agent's members also wait for starting members of other agents."""
     max_unavailable: int = 1
     max_surge: int = 0
-    """How many members may have a successor beside them, which serves before the old process ends; 0: none."""
+    """How many members may have a successor, which serves before the old process ends; 0: none."""
     settle_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
     offer_limit_s: float | None = None
     """How long balancers may object to a new process; None: no balancer gets these members, so nobody is asked."""
     is_job: bool = False
-    """The member runs only when `core.job.runs` says so."""
+    """Whether the member runs only when `core.job.runs` says so."""
     is_one_off: bool = False
-    """Other agents wait until it has completed: see `core.agent.one_off`."""
+    """Whether other agents wait until this one has completed: see `core.agent.one_off`."""
     max_run_s: float = 3600.0
-    """How long it may then run in a change."""
+    """How long a one-off step may run during a change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
-    """One member. Times are seconds of the caller's monotonic clock."""
+class SupervisedMember:
+    """The state of one member. Times are seconds of the caller's monotonic clock."""
 
     member_id: str
     state: MemberState = MemberState.PENDING
@@ -103,43 +104,43 @@ class Member:
     process: ProcessId | None = None
     port: int | None = None
     foreign: bool = False
-    """The cluster found this process on the member's port. It uses the process, and never ends it."""
+    """Whether the cluster found this process on the member's port. It then uses the process, and never ends it."""
     fingerprint: str = ""
     """The fingerprint of the `LaunchSpec` from which the current process was started."""
     configured: bool = True
-    """False: the member stops, and is then forgotten."""
+    """Whether the member is in the configuration. If not, it stops, and is then forgotten."""
     wanted: bool = True
-    """The goal: True if the member should have a process. Then a new process follows the end of the current one."""
+    """Whether the member should have a process. If so, a new process follows the end of the current one."""
     planned: bool = False
-    """The current process is replaced on purpose, so its end is no failure."""
+    """Whether the current process is replaced on purpose, so that its end is no failure."""
     forced: bool = False
-    """The process is killed without the polite signal, even if it is not known yet."""
+    """Whether the process is killed without the stop signal, even if it is not known yet."""
     afterwards: MemberState = MemberState.STOPPED
     """The state after a stop without a restart: `stopped`, or `failed` if the agent gave up."""
     drained: str | None = None
     """Why an operator keeps the member out of discovery; None: it is not drained. Later processes inherit this."""
     completed: bool = False
-    """The last process ended by itself and normally, and is not restarted."""
+    """Whether the last process ended by itself and normally, and is not restarted."""
     cause: str = ""
     """Why the last process ended unexpectedly."""
     failed_at: float | None = None
-    """When it did."""
+    """When the last process ended unexpectedly."""
     failures: int = 0
-    """Unexpected ends in a row. They set the back-off; a stable period of serving clears them."""
+    """The number of unexpected ends in a row. It sets the backoff; a stable period of serving clears it."""
     failing_since: float | None = None
-    """When the first of them was; None: there is none."""
+    """The time of the first failure in a row; None: there is none."""
     failed_starts: int = 0
-    """Starts in a row that never served. At the limit the member is given up."""
+    """The number of starts in a row that never served. At the limit the member is given up."""
     failed_checks: int = 0
-    """Failed health checks in a row."""
+    """The number of failed health checks in a row."""
     health: Health | None = None
-    """The last verdict on the current process."""
+    """The result of the last health check of the current process."""
     check: str = ""
-    """The same verdict as text for people."""
+    """The result of the last health check as readable text, or what a deferred start waits for."""
     busy_since: float | None = None
-    """When it became too busy to answer a check; None: it is not busy, or does not serve."""
+    """When the member became too busy to answer a check; None: it is not busy, or does not serve."""
     check_pending: bool = False
-    """A new check was requested; the last verdict has had its consequences."""
+    """Whether a new check was requested, and the last result has already been acted on."""
     deadline: float | None = None
     """When time alone changes this state; every state that waits for time has a deadline."""
     recycle_at: float | None = None
@@ -147,9 +148,9 @@ class Member:
     due: str | None = None
     """Why the current process is replaced as soon as it is idle."""
     idle_watched: bool = False
-    """A `BecameIdle` was requested for the current process."""
+    """Whether a `BecameIdle` was requested for the current process."""
     has_failed_run: bool = False
-    """It is stopped because its process has failed, and its restart type is `temporary`."""
+    """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
 
     @property
     def restarts(self) -> int:
@@ -157,46 +158,46 @@ class Member:
         return max(0, self.incarnation - self.retired - 1)
 
     @property
-    def is_stopped_by_hand(self) -> bool:
-        """Whether it was told to stop, and has neither done its work nor failed."""
+    def is_stopped_by_operator(self) -> bool:
+        """Whether the member was told to stop, and has neither done its work nor failed."""
         has_ended_itself = self.completed or self.has_failed_run
         return self.configured and not self.wanted and self.afterwards is MemberState.STOPPED and not has_ended_itself
 
     @property
     def is_deferred(self) -> bool:
-        """Whether its start waits for what `check` names."""
+        """Whether the member's start waits for what `check` names."""
         return self.state is MemberState.STARTING and self.process is None and not self.foreign and bool(self.check)
 
     @property
     def pid(self) -> int | None:
         """The pid of its process; None also for a foreign process that does not serve yet."""
-        is_strange = self.foreign and self.state is MemberState.STARTING
-        return None if self.process is None or is_strange else self.process.pid
+        is_unverified = self.foreign and self.state is MemberState.STARTING
+        return None if self.process is None or is_unverified else self.process.pid
 
 
-_BESIDE = "+"
+_SUCCESSOR_SUFFIX = "+"
 
 
-def beside(member_id: str) -> str:
+def to_successor_id(member_id: str) -> str:
     """Return the name of the second process that a member has while one takes the place of the other."""
-    return f"{member_id}{_BESIDE}"
+    return f"{member_id}{_SUCCESSOR_SUFFIX}"
 
 
-def own_name(member_id: str) -> str:
+def strip_successor_suffix(member_id: str) -> str:
     """Return the name of the member to which a first or second process belongs."""
-    return member_id.removesuffix(_BESIDE)
+    return member_id.removesuffix(_SUCCESSOR_SUFFIX)
 
 
-UP = frozenset({MemberState.SERVING, MemberState.DRAINED})
+HEALTHY_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
 """States of a healthy member."""
 
-CHECKED = UP | {MemberState.STARTING, MemberState.DEGRADED}
+CHECKED_STATES = HEALTHY_STATES | {MemberState.STARTING, MemberState.DEGRADED}
 """States in which the health of a member is checked."""
 
-LIVE = CHECKED | {MemberState.DRAINING, MemberState.STOPPING}
+LIVE_STATES = CHECKED_STATES | {MemberState.DRAINING, MemberState.STOPPING}
 """States of a member that has a process, or gets one at this moment."""
 
-AT_REST = frozenset({MemberState.STOPPED, MemberState.FAILED})
+TERMINAL_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
 """States that only an operator or a new configuration ends."""
 
 
@@ -216,9 +217,9 @@ class StopRequested:
 
     reason: str = "stop requested"
     force: bool = False
-    """Kill at once, without the polite signal."""
-    afterwards: MemberState = MemberState.STOPPED
-    """`failed` if the agent gave up."""
+    """Whether to kill at once, without the stop signal."""
+    final_state: MemberState = MemberState.STOPPED
+    """The member's state after the stop: `failed` if the agent gave up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -226,8 +227,8 @@ class ReplaceRequested:
     """A new process replaces the current one, which ends in order."""
 
     reason: str
-    by_hand: bool = False
-    """An operator wants it, so earlier failures do not count any more."""
+    is_by_operator: bool = False
+    """Whether an operator asked for the replacement, so that earlier failures do not count any more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -245,7 +246,7 @@ class UndrainRequested:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Admitted:
+class StartAdmitted:
     """The agent lets the member start now."""
 
     fingerprint: str = ""
@@ -257,7 +258,7 @@ class RulesChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Spawned:
+class ProcessSpawned:
     """The process of this incarnation exists."""
 
     incarnation: int
@@ -266,12 +267,12 @@ class Spawned:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StrangerFound:
+class ForeignProcessFound:
     """No process was started, because a foreign process listens on the member's port."""
 
     incarnation: int
     process: ProcessId | None
-    """None: it belongs to another user."""
+    """The foreign process; None: it belongs to another user."""
     port: int
     holder: str
     """The foreign process, as text for people."""
@@ -284,11 +285,11 @@ class PortHeld:
     incarnation: int
     port: int
     holder: str
-    """The name of that member."""
+    """The name of the member that has the port."""
 
     @property
     def reason(self) -> str:
-        """The same as in `StartDeferred`."""
+        """Why the start waits, as in `StartDeferred`."""
         return f"waits for port {self.port}, which {self.holder} has"
 
 
@@ -298,7 +299,7 @@ class StartDeferred:
 
     incarnation: int
     reason: str
-    patience_s: float | None = None
+    extra_time_s: float | None = None
     """How much longer than usual the start may take; None: it has no deadline while it waits."""
 
 
@@ -324,16 +325,16 @@ class ProcessExited:
 
     incarnation: int
     reason: str
-    normal: bool = False
-    """It exited with code 0. False also if the exit code is unknown."""
+    is_normal: bool = False
+    """Whether the process exited with code 0. False also if the exit code is unknown."""
     error: str = ""
-    """The line of its output that names the error; empty if none does."""
+    """The line of the process's output that names the error; empty if none does."""
     output: str = ""
-    """The last line of its output."""
-    left: str = ""
-    """A process that it started, that lives on, and that cannot count as the member; as text for people."""
+    """The last line of the process's output."""
+    leftover_process: str = ""
+    """A description of a child process that is still running, and that cannot count as the member."""
     code: int | None = None
-    """Its exit code; 128 plus the number of the signal if one has ended it; None: it is unknown."""
+    """The exit code, or 128 plus the number of the signal that ended the process; None: it is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -362,8 +363,8 @@ class MemoryMeasured:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WaitedForProcessor:
-    """Since its start, this incarnation has waited so long for a processor, which others used."""
+class CpuWaitMeasured:
+    """This incarnation has waited `waited_s` seconds since its start for a CPU that others used."""
 
     incarnation: int
     waited_s: float
@@ -380,10 +381,10 @@ Fact = (
     | ReplaceRequested
     | DrainRequested
     | UndrainRequested
-    | Admitted
+    | StartAdmitted
     | RulesChanged
-    | Spawned
-    | StrangerFound
+    | ProcessSpawned
+    | ForeignProcessFound
     | PortHeld
     | StartDeferred
     | CompletedElsewhere
@@ -392,7 +393,7 @@ Fact = (
     | HealthReported
     | BecameIdle
     | MemoryMeasured
-    | WaitedForProcessor
+    | CpuWaitMeasured
     | DeadlinePassed
 )
 
@@ -400,23 +401,23 @@ Fact = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Spawn:
-    """Start a process for this incarnation; `Spawned`, `StrangerFound` or `SpawnFailed` answers."""
+class SpawnProcess:
+    """Start a process for this incarnation; `ProcessSpawned`, `ForeignProcessFound` or `SpawnFailed` answers."""
 
     member_id: str
     incarnation: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Terminate:
-    """Send the polite signal to the process group."""
+class TerminateProcess:
+    """Send the stop signal to the process group."""
 
     member_id: str
     process: ProcessId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Kill:
+class KillProcess:
     """Send SIGKILL to the process group."""
 
     member_id: str
@@ -424,19 +425,19 @@ class Kill:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EndRemains:
+class EndOrphans:
     """End all processes that the member started and that have outlived it, in whatever session."""
 
     member_id: str
     incarnation: int | None = None
-    """Only those of this process; None: those of every process that the member had."""
+    """The incarnation whose orphans are ended; None: those of every process that the member had."""
     force: bool = False
-    """Kill at once, without the polite signal."""
+    """Whether to kill at once, without the stop signal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchProcesses:
-    """The process beside a member becomes the member's own, and the former one goes on beside it until it ends."""
+    """Make a member's successor its own process. The previous one is its second process until it ends."""
 
     member_id: str
 
@@ -508,10 +509,10 @@ class MemberDone:
 
 
 Effect = (
-    Spawn
-    | Terminate
-    | Kill
-    | EndRemains
+    SpawnProcess
+    | TerminateProcess
+    | KillProcess
+    | EndOrphans
     | SwitchProcesses
     | StartProbe
     | StopProbe
@@ -519,7 +520,7 @@ Effect = (
     | RegisterMember
     | DeregisterMember
 )
-Notice = RestartDue | MemberGaveUp | MemberDone
-"""What a member's machine reports to the machine of its agent."""
+AgentNotice = RestartDue | MemberGaveUp | MemberDone
+"""What a member's state machine reports to that of its agent."""
 
-Step = tuple[Member, tuple[Effect | Notice, ...]]
+MemberTransition = tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from quaestor_actors.core.metrics.tallies import Buckets
+from quaestor_actors.core.metrics.counter_files import Buckets
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -26,64 +26,65 @@ class MetricType(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Sample:
-    """One number."""
+class MetricSample:
+    """One value of a metric, with its labels."""
 
     labels: Labels
     value: float
     suffix: str = ""
-    """Added to the family's name; only for histograms."""
+    """The suffix that is added to the family's name; only for histograms."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Family:
+class MetricFamily:
     """All samples of one metric. A family without samples is left out."""
 
     name: str
     type: MetricType
     help: str
-    samples: Sequence[Sample]
+    samples: Sequence[MetricSample]
 
 
-def histogram(labels: Labels, buckets: Buckets, values: Sequence[float]) -> Iterator[Sample]:
+def build_histogram_samples(labels: Labels, buckets: Buckets, values: Sequence[float]) -> Iterator[MetricSample]:
     """Yield the samples of one histogram from its stored numbers."""
-    cumulated = buckets.cumulated(values)
+    cumulated = buckets.compute_cumulative_counts(values)
     for bound, count in zip((*buckets.bounds_s, math.inf), cumulated, strict=True):
-        yield Sample((*labels, ("le", _number(bound))), count, "_bucket")
+        yield MetricSample((*labels, ("le", _format_number(bound))), count, "_bucket")
     total_s = values[buckets.sum_slot] if buckets.sum_slot < len(values) else 0.0
-    yield Sample(labels, total_s, "_sum")
-    yield Sample(labels, cumulated[-1], "_count")
+    yield MetricSample(labels, total_s, "_sum")
+    yield MetricSample(labels, cumulated[-1], "_count")
 
 
-def exposition(families: Iterable[Family]) -> str:
+def render_metrics(families: Iterable[MetricFamily]) -> str:
     """Return the answer to a scrape."""
     lines: list[str] = []
     for family in families:
         if not family.samples:
             continue
-        lines.append(f"# HELP {family.name} {_escaped(family.help)}")
+        lines.append(f"# HELP {family.name} {_escape_text(family.help)}")
         lines.append(f"# TYPE {family.name} {family.type}")
         lines += (
-            f"{family.name}{sample.suffix}{_labels(sample.labels)} {_number(sample.value)}" for sample in family.samples
+            f"{family.name}{sample.suffix}{_format_labels(sample.labels)} {_format_number(sample.value)}"
+            for sample in family.samples
         )
     return "".join(f"{line}\n" for line in lines)
 
 
-def _labels(labels: Labels) -> str:
+def _format_labels(labels: Labels) -> str:
     if not labels:
         return ""
-    return "{" + ",".join(f'{name}="{_quoted(value)}"' for name, value in labels) + "}"
+    return "{" + ",".join(f'{name}="{_escape_label_value(value)}"' for name, value in labels) + "}"
 
 
-def _escaped(text: str) -> str:
+def _escape_text(text: str) -> str:
     return text.replace("\\", "\\\\").replace("\n", "\\n")
 
 
-def _quoted(text: str) -> str:
-    return _escaped(text).replace('"', '\\"')
+def _escape_label_value(text: str) -> str:
+    return _escape_text(text).replace('"', '\\"')
 
 
-def _number(value: float) -> str:
+def _format_number(value: float) -> str:
     if math.isinf(value):
         return "+Inf" if value > 0 else "-Inf"
     return str(int(value)) if value == int(value) else repr(value)

@@ -1,1 +1,1 @@
-"""Decides about groups of services: their members, and the one that leads."""
+"""The decision logic of groups: which processes are members, and which member leads."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-MISSES = 2
-"""A host is lost when it has not answered so often. On a busy machine, one answer may come too late."""
+MISSES_UNTIL_LOST = 2
+"""The number of missed answers after which a host is lost. On a busy machine, one may come too late."""
 
 
-class HostState(StrEnum):
-    """The state of a host, as another one sees it."""
+class EtcdHostState(StrEnum):
+    """The state of a host that runs etcd, as another host sees it."""
 
     SERVES = "serves"
     WAITS = "waits"
-    """It answers, and its etcd does not: there is no majority, or etcd does not run."""
+    """The host answers, but its etcd does not: there is no majority, or etcd does not run."""
     LOST = "lost"
 
 
@@ -22,16 +22,16 @@ class HostState(StrEnum):
 class WatchedHost:
     """What is known about a host."""
 
-    state: HostState | None = None
-    """None: it was not asked often enough."""
+    state: EtcdHostState | None = None
+    """The state of the host; None: it has not been checked often enough."""
     since: float | None = None
-    """When the state began, in seconds since the epoch; None: before the first look."""
+    """The time at which the state began, in seconds since the epoch; None: before the first check."""
     misses: int = 0
 
 
-def looked(known: WatchedHost, answer: HostState, now: float) -> WatchedHost:
-    """Return what is known after one more look."""
-    misses = known.misses + 1 if answer is HostState.LOST else 0
-    if answer is known.state or 0 < misses < MISSES:
+def record_host_check(known: WatchedHost, answer: EtcdHostState, now: float) -> WatchedHost:
+    """Return what is known about a host after one more check."""
+    misses = known.misses + 1 if answer is EtcdHostState.LOST else 0
+    if answer is known.state or 0 < misses < MISSES_UNTIL_LOST:
         return replace(known, misses=misses)
     return WatchedHost(state=answer, since=None if known.state is None else now, misses=misses)

@@ -4,28 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quaestor_actors.core.etcd.founding import Host
-from quaestor_actors.core.etcd.majority import names
+from quaestor_actors.core.etcd.founding import EtcdHost
+from quaestor_actors.core.etcd.majority import format_address_list
 from quaestor_actors.core.location import join_address, split_address
 
-_ETCD_ABOVE = 10_000
+_ETCD_PORT_OFFSET = 10_000
 _HIGHEST_PORT = 65535
 
 
-def etcd_port(port: int) -> int:
+def derive_etcd_port(port: int) -> int:
     """Return the port at which the etcd of a host listens for the others; the host's own port is the daemon's."""
-    return port + (_ETCD_ABOVE if port + _ETCD_ABOVE <= _HIGHEST_PORT else -_ETCD_ABOVE)
+    return port + (_ETCD_PORT_OFFSET if port + _ETCD_PORT_OFFSET <= _HIGHEST_PORT else -_ETCD_PORT_OFFSET)
 
 
-def etcd_host(address: str) -> Host:
+def build_etcd_host(address: str) -> EtcdHost:
     """Return a host, by the address of its daemon, with the URL of its etcd."""
     host, port = split_address(address)
-    return Host(address, f"https://{join_address(host, etcd_port(port))}")
+    return EtcdHost(address, f"https://{join_address(host, derive_etcd_port(port))}")
 
 
-def unreached(hosts: Iterable[str]) -> str:
+def describe_unreachable_etcds(hosts: Iterable[str]) -> str:
     """Return why etcd does not serve, if hosts answer and their etcds do not; empty: there are no such hosts."""
-    ports = [f"port {etcd_port(int(each.rpartition(':')[2]))} of {each.rpartition(':')[0]}" for each in hosts]
+    ports = [f"port {derive_etcd_port(int(each.rpartition(':')[2]))} of {each.rpartition(':')[0]}" for each in hosts]
     return (
-        f"no way to {names(ports)}, where etcd listens: look at the firewall, and at etcd's log there" if ports else ""
+        f"no way to {format_address_list(ports)}, where etcd listens: look at the firewall, and at etcd's log there"
+        if ports
+        else ""
     )

@@ -1,103 +1,112 @@
-"""The keys of a member that joined here: what the store has, and the next change of it."""
+"""Finds the keys of a local member in the store, and plans the next transaction on them."""
 
 from __future__ import annotations
 
-from quaestor_actors.core.etcd.space import is_full_refusal
-from quaestor_actors.core.follower import Lease
+from quaestor_actors.core.etcd.space import is_database_full_error
+from quaestor_actors.core.follower import GrantedLease
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.group import Group, Member, reason_value
-from quaestor_actors.core.peers.session_state import Local, Session, SessionRules
+from quaestor_actors.core.peers.group import GroupState, StoredMember, encode_end_reason
+from quaestor_actors.core.peers.session_state import LocalMember, PeersSession, SessionRules
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 
-MAX_ORDERED = 50
-"""How many candidates are deleted at once. Each also needs a condition."""
+MAX_REORDERED_CANDIDATES = 50
+"""The most candidates that one transaction deletes. Each also needs a condition."""
 
-Change = tuple[list[Operation], list[Condition]]
+KeyTransaction = tuple[list[Operation], list[Condition]]
 
 
-def member_of(state: Session, local: Local) -> tuple[Member | None, bool]:
-    """Return the member with this name in the store, and whether it is this one, under the present lease."""
-    member = state.group_of(local).members.get(local.peer.identifier)
+def find_stored_member(state: PeersSession, local: LocalMember) -> tuple[StoredMember | None, bool]:
+    """Return the stored member with this identifier, and whether it is this process under the current lease."""
+    member = state.get_group(local).members.get(local.peer.identifier)
     if member is None or state.lease is None:
         return member, False
     return member, member.lease == state.lease.number and member.peer.is_same_process(local.peer)
 
 
-def candidate_of(state: Session, local: Local) -> KeyValue | None:
-    """Return the key with which the member takes part in the election; None: it does not."""
-    member, is_own = member_of(state, local)
+def find_own_candidate(state: PeersSession, local: LocalMember) -> KeyValue | None:
+    """Return the key with which a local member takes part in the election, or None if it does not."""
+    member, is_own = find_stored_member(state, local)
     if state.lease is None or (member is not None and not is_own):
         # Another process with the same identifier would have the same key.
         return None
-    key = keys.candidate_key(local.group, state.lease.number, local.peer.identifier)
-    return state.group_of(local).candidates.get(key)
+    key = keys.build_candidate_key(local.group, state.lease.number, local.peer.identifier)
+    return state.get_group(local).candidates.get(key)
 
 
-def candidate_named(group: Group, identifier: str) -> KeyValue | None:
+def find_candidate(group: GroupState, identifier: str) -> KeyValue | None:
     """Return the key with which a member takes part in the election."""
-    own = (each for each in group.candidates.values() if each.value == identifier and keys.is_of_member(each))
+    own = (each for each in group.candidates.values() if each.value == identifier and keys.is_member_candidate(each))
     return next(own, None)
 
 
-def ahead_of(group: Group, identifier: str) -> list[KeyValue]:
+def list_candidates_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
     """Return the members' candidates between the leader and another one, which would lead before that one.
 
     Other programs in the election are not among them: they would take the loss of their key for the win.
     """
-    target = candidate_named(group, identifier)
+    target = find_candidate(group, identifier)
     if target is None:
         return []
-    others = (each for each in group.candidates.values() if each is not group.leader and keys.is_of_member(each))
+    others = (each for each in group.candidates.values() if each is not group.leader and keys.is_member_candidate(each))
     return [each for each in others if each.create_revision < target.create_revision]
 
 
-def next_change(state: Session, local: Local, lease: Lease, now: float, rules: SessionRules) -> Change | None:
-    """Return the next change, if one is due and possible."""
-    if not state.is_entitled(now, rules):
+def plan_next_transaction(
+    state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionRules
+) -> KeyTransaction | None:
+    """Return the next transaction on the member's keys, if one is due and possible."""
+    if not state.has_valid_lease(now, rules):
         # When the store answers again, all keys are listed first.
         return None
-    if local.over or local.is_silent(now, rules):
-        return _withdraw(state, local, now, rules, why=local.over or "it does not answer")
+    if local.end_reason or local.is_silent(now, rules):
+        return _plan_key_deletion(state, local, now, rules, why=local.end_reason or "it does not answer")
     if not state.is_current:
         return None
-    member, is_own = member_of(state, local)
-    if (member is not None and not is_own) or _is_occupied(state, local, now, rules):
+    member, is_own = find_stored_member(state, local)
+    if (member is not None and not is_own) or _is_location_being_removed(state, local, now, rules):
         return None
-    return _enter(state, local, lease, now, rules) or _order_candidates(state, local) or _stand_back(state, local, now)
+    return (
+        _plan_key_writes(state, local, lease, now, rules)
+        or _plan_candidate_reordering(state, local)
+        or _plan_election_exit(state, local, now)
+    )
 
 
-def _enter(state: Session, local: Local, lease: Lease, now: float, rules: SessionRules) -> Change | None:
-    """Write the member's keys, as far as they are missing or outdated."""
+def _plan_key_writes(
+    state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionRules
+) -> KeyTransaction | None:
+    """Return the transaction that writes those of the member's keys that are missing or outdated."""
     group, identifier = local.group, local.peer.identifier
-    member = member_of(state, local)[0]
-    key = keys.member_key(group, identifier)
+    member = find_stored_member(state, local)[0]
+    key = keys.build_member_key(group, identifier)
     operations: list[Operation] = []
     conditions: list[Condition] = [HasRevision(key=key, mod_revision=0 if member is None else member.revision)]
     if member is None or member.value != local.value:
         known = () if member is None else member.peer.services
         added = (each for each in dict.fromkeys(local.services) if each not in known)
         operations += (
-            Put(key=location_key.key_of(each), value=each.service_name, lease=lease.number) for each in added
+            Put(key=location_key.build_location_key(each), value=each.service_name, lease=lease.number)
+            for each in added
         )
         outdated = tuple(each for each in known if each not in local.services)
-        operations += _removed(state, local, outdated, now, rules)
+        operations += _plan_location_deletes(state, local, outdated, now, rules)
         operations.append(Put(key=key, value=local.value, lease=lease.number))
-    if local.peer.may_lead and candidate_of(state, local) is None:
-        candidate = keys.candidate_key(group, lease.number, identifier)
+    if local.peer.may_lead and find_own_candidate(state, local) is None:
+        candidate = keys.build_candidate_key(group, lease.number, identifier)
         operations.append(Put(key=candidate, value=identifier, lease=lease.number))
         conditions.append(HasRevision(key=candidate, mod_revision=0))
     return (operations, conditions) if operations else None
 
 
-def _order_candidates(state: Session, local: Local) -> Change | None:
-    """Have the wanted next leader follow the present one: the candidates between them join the end of the line."""
-    group, own = state.group_of(local), candidate_of(state, local)
+def _plan_candidate_reordering(state: PeersSession, local: LocalMember) -> KeyTransaction | None:
+    """Make the requested next leader second in line: the candidates before it go to the end of the line."""
+    group, own = state.get_group(local), find_own_candidate(state, local)
     asked = group.hand_over
     if own is None or own is not group.leader or asked is None or asked.token != group.token:
         return None
-    ahead = ahead_of(group, asked.to)[:MAX_ORDERED]
+    ahead = list_candidates_ahead(group, asked.next_leader)[:MAX_REORDERED_CANDIDATES]
     if not ahead:
         return None
     # While this leader's key is there, the others do not lead.
@@ -105,55 +114,68 @@ def _order_candidates(state: Session, local: Local) -> Change | None:
     return [Delete(key=each.key) for each in ahead], [*unchanged]
 
 
-def _stand_back(state: Session, local: Local, now: float) -> Change | None:
+def _plan_election_exit(state: PeersSession, local: LocalMember, now: float) -> KeyTransaction | None:
     """Take the member out of the election, if it may not lead any more, or has handed over."""
-    own = candidate_of(state, local)
-    if own is None or now < local.until or not (local.has_stopped or not local.peer.may_lead):
+    own = find_own_candidate(state, local)
+    if own is None or now < local.leads_until or not (local.has_stopped or not local.peer.may_lead):
         return None
-    why = _why(state, local, local.stop_why or ("its work has ended" if local.peer.may_lead else "it is on standby"))
+    why = _build_reason_put(
+        state, local, local.stop_reason or ("its work has ended" if local.peer.may_lead else "it is on standby")
+    )
     return [Delete(key=own.key), *why], [HasRevision(key=own.key, mod_revision=own.mod_revision)]
 
 
-def _withdraw(state: Session, local: Local, now: float, rules: SessionRules, *, why: str) -> Change | None:
+def _plan_key_deletion(
+    state: PeersSession, local: LocalMember, now: float, rules: SessionRules, *, why: str
+) -> KeyTransaction | None:
     """Delete all keys of the member. While it may believe that it leads, they stay."""
-    if now < local.until:
+    if now < local.leads_until:
         return None
-    member, is_own = member_of(state, local)
-    own = candidate_of(state, local)
+    member, is_own = find_stored_member(state, local)
+    own = find_own_candidate(state, local)
     operations: list[Operation] = []
     conditions: list[Condition] = []
     if own is not None:
         operations.append(Delete(key=own.key))
         conditions.append(HasRevision(key=own.key, mod_revision=own.mod_revision))
     if member is not None and is_own:
-        key = keys.member_key(*local.name)
-        operations += (Delete(key=key), *_removed(state, local, member.peer.services, now, rules))
+        key = keys.build_member_key(*local.name)
+        operations += (Delete(key=key), *_plan_location_deletes(state, local, member.peer.services, now, rules))
         conditions.append(HasRevision(key=key, mod_revision=member.revision))
-    return ([*operations, *_why(state, local, why)], conditions) if operations else None
+    return ([*operations, *_build_reason_put(state, local, why)], conditions) if operations else None
 
 
-def _removed(
-    state: Session, local: Local, services: tuple[Location, ...], now: float, rules: SessionRules
+def _plan_location_deletes(
+    state: PeersSession, local: LocalMember, services: tuple[Location, ...], now: float, rules: SessionRules
 ) -> list[Operation]:
-    """Return the removal of locations of a member, except where another one serves, too: processes can share a port."""
+    """Return the deletes for a member's locations, except those that another member serves on a shared port."""
 
-    def serves(other: Local) -> bool:
-        is_over = other.over or other.is_silent(now, rules) or other.peer.is_same_process(local.peer)
-        return not is_over and (other.has_joined or other.changing is not None)
+    def serves(other: LocalMember) -> bool:
+        is_over = other.end_reason or other.is_silent(now, rules) or other.peer.is_same_process(local.peer)
+        return not is_over and (other.has_joined or other.pending_change is not None)
 
-    held = {each for each in services for number in state.numbers.get(each, ()) if serves(state.locals[number])}
-    return [Delete(key=location_key.key_of(each)) for each in services if each not in held]
+    held = {
+        each
+        for each in services
+        for number in state.member_numbers.get(each, ())
+        if serves(state.local_members[number])
+    }
+    return [Delete(key=location_key.build_location_key(each)) for each in services if each not in held]
 
 
-def _is_occupied(state: Session, local: Local, now: float, rules: SessionRules) -> bool:
-    """Return whether one of the member's locations is just being removed for another one."""
-    others = (state.locals[number] for each in local.services for number in state.numbers[each])
-    return any(each.over or (each.changing is not None and each.is_silent(now, rules)) for each in others)
+def _is_location_being_removed(state: PeersSession, local: LocalMember, now: float, rules: SessionRules) -> bool:
+    """Return whether one of the member's locations is being removed on behalf of another member."""
+    others = (state.local_members[number] for each in local.services for number in state.member_numbers[each])
+    return any(each.end_reason or (each.pending_change is not None and each.is_silent(now, rules)) for each in others)
 
 
-def _why(state: Session, local: Local, why: str) -> list[Put]:
+def _build_reason_put(state: PeersSession, local: LocalMember, why: str) -> list[Put]:
     """Return the put of the reason for a deletion; none for a full etcd, which would refuse the deletion with it."""
-    if is_full_refusal(state.trouble):
+    if is_database_full_error(state.last_error):
         return []
     lease = NO_LEASE if state.lease is None else state.lease.number
-    return [Put(key=keys.why_key(local.group), value=reason_value(local.peer.identifier, why), lease=lease)]
+    return [
+        Put(
+            key=keys.build_end_reason_key(local.group), value=encode_end_reason(local.peer.identifier, why), lease=lease
+        )
+    ]

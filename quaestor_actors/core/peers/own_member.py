@@ -1,137 +1,156 @@
-"""Looks after one member that joined here: its messages, and the changes of its keys."""
+"""Manages one member that joined at this daemon: the messages to it, and the changes of its keys."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from math import inf
 
-from quaestor_actors.core.etcd.space import is_full_refusal
+from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.group import Group
-from quaestor_actors.core.peers.own_keys import ahead_of, candidate_named, candidate_of, member_of, next_change
-from quaestor_actors.core.peers.peer import Peer, encode
+from quaestor_actors.core.peers.group import GroupState
+from quaestor_actors.core.peers.own_keys import (
+    find_candidate,
+    find_own_candidate,
+    find_stored_member,
+    list_candidates_ahead,
+    plan_next_transaction,
+)
+from quaestor_actors.core.peers.peer import PeerRecord, encode_peer
 from quaestor_actors.core.peers.session_state import (
     Effect,
-    Forget,
-    Joined,
-    Leads,
-    Local,
-    Refused,
-    Session,
+    ForgetMember,
+    JoinAccepted,
+    JoinRefused,
+    LeadershipStatus,
+    LocalMember,
+    PeersSession,
     SessionRules,
     StopLeading,
 )
 from quaestor_actors.core.store import Delete, HasRevision
 from quaestor_actors.core.store_requests import ChangeStore
 
-TWIN_S = 1.0
-"""How long a new member waits for the end of another one with its identifier, which may just have ended."""
+DUPLICATE_WAIT_S = 1.0
+"""The seconds that a new member waits for another with its identifier, which may just have ended, to go."""
 
-Step = tuple[Session, list[Effect]]
+SessionStep = tuple[PeersSession, list[Effect]]
 
 
-def look_after(state: Session, number: int, now: float, rules: SessionRules) -> Step:
+def reconcile_member(state: PeersSession, number: int, now: float, rules: SessionRules) -> SessionStep:
     """Bring a member's term, and its keys in the store, to what they should be now."""
     effects: list[Effect] = []
-    former = _former(state, number)
-    if former is not None and not state.locals[former].is_connected and not state.locals[former].over:
-        state = _continued(state, number, former)
-        effects.append(Forget(number=former))
-        former = None
-    local = state.locals[number]
-    member, is_own = member_of(state, local)
-    is_own = is_own and former is None
-    # Under the daemon before, it may have been a member.
-    is_new = not local.has_joined and not is_own and not state.is_heir
-    if not local.is_connected and not local.over and (is_new or local.is_silent(now, rules)):
-        local = replace(local, over="its connection to the peers daemon was lost")
-    if local.over and not is_own and (former is not None or _has_no_keys(state, local)):
-        return state.without_local(number), [*effects, Forget(number=number)]
-    rival = state.locals[former].peer if former is not None else None if member is None else member.peer
-    refused_at = _refused_at(state, local, rival, now, rules, is_here=former is not None)
+    previous = _find_previous_connection(state, number)
+    if (
+        previous is not None
+        and not state.local_members[previous].is_connected
+        and not state.local_members[previous].end_reason
+    ):
+        state = _resume_membership(state, number, previous)
+        effects.append(ForgetMember(number=previous))
+        previous = None
+    local = state.local_members[number]
+    member, is_own = find_stored_member(state, local)
+    is_own = is_own and previous is None
+    # It may have been a member under the previous daemon.
+    is_new = not local.has_joined and not is_own and not state.is_taking_over_lease
+    if not local.is_connected and not local.end_reason and (is_new or local.is_silent(now, rules)):
+        local = replace(local, end_reason="its connection to the peers daemon was lost")
+    if local.end_reason and not is_own and (previous is not None or _has_no_keys(state, local)):
+        return state.drop_local_member(number), [*effects, ForgetMember(number=number)]
+    rival = state.local_members[previous].peer if previous is not None else None if member is None else member.peer
+    refused_at = _compute_refusal_time(state, local, rival, now, rules, is_here=previous is not None)
     if rival is not None and now >= refused_at:
-        return state.without_local(number), [
+        return state.drop_local_member(number), [
             *effects,
-            Refused(number=number, kind="taken", reason=_taken(local, rival)),
+            JoinRefused(number=number, kind="taken", reason=_describe_duplicate_identifier(local, rival)),
         ]
-    if former is None:
-        local, told = _tell(state, number, local, now, rules, is_own=is_own)
-        state, local, changes = _change(state, number, local, now, rules)
+    if previous is None:
+        local, told = _notify_member(state, number, local, now, rules, is_own=is_own)
+        state, local, changes = _begin_key_change(state, number, local, now, rules)
         effects += (*told, *changes)
-    look_at = _next_look(local, refused_at, now, rules)
-    return state.with_local(number, replace(local, refused_at=refused_at, look_at=look_at)), effects
+    check_at = _compute_next_check_time(local, refused_at, now, rules)
+    return state.with_local_member(number, replace(local, refusal_deadline=refused_at, next_check_at=check_at)), effects
 
 
-def certain_until(state: Session, local: Local, rules: SessionRules) -> float:
-    """Return how long the knowledge of a member is certain: about its own term, and about its group."""
-    return 0.0 if state.lease is None else min(state.lease.ends_at, local.heard_at + rules.ttl_s) - rules.margin_s
+def compute_certainty_deadline(state: PeersSession, local: LocalMember, rules: SessionRules) -> float:
+    """Return the time until which a member can be certain about its own term and about its group."""
+    return (
+        0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at + rules.ttl_s) - rules.margin_s
+    )
 
 
-def _has_no_keys(state: Session, local: Local) -> bool:
+def _has_no_keys(state: PeersSession, local: LocalMember) -> bool:
     """Return whether the member has certainly no keys in the store, unless a failed change takes effect late."""
     if state.lease is None:
         return True
-    is_known = local.changing is None and state.is_current and state.revision >= local.awaited
-    return is_known and candidate_of(state, local) is None
+    is_known = local.pending_change is None and state.is_current and state.revision >= local.awaited_revision
+    return is_known and find_own_candidate(state, local) is None
 
 
-def _next_look(local: Local, refused_at: float, now: float, rules: SessionRules) -> float:
-    moments = (local.heard_at + rules.ttl_s, local.until, local.change_at, refused_at)
+def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, rules: SessionRules) -> float:
+    moments = (local.last_heartbeat_at + rules.ttl_s, local.leads_until, local.next_change_at, refused_at)
     return min((each for each in moments if each > now), default=inf)
 
 
 # Members with the same identifier
 
 
-def _former(state: Session, number: int) -> int | None:
+def _find_previous_connection(state: PeersSession, number: int) -> int | None:
     """Return the number of an earlier connection of the same process, with which it has joined under the same name."""
-    local = state.locals[number]
-    for other in state.numbers[local.name]:
+    local = state.local_members[number]
+    for other in state.member_numbers[local.name]:
         if other == number:
             return None
-        if state.locals[other].peer.is_same_process(local.peer):
+        if state.local_members[other].peer.is_same_process(local.peer):
             return other
     return None
 
 
-def _continued(state: Session, number: int, former: int) -> Session:
-    """Return the state after a process went on with its membership over another connection."""
-    before, local = state.locals[former], state.locals[number]
+def _resume_membership(state: PeersSession, number: int, previous: int) -> PeersSession:
+    """Return the state after a process has continued its membership over another connection."""
+    before, local = state.local_members[previous], state.local_members[number]
     peer = replace(local.peer, since=before.peer.since)
     after = replace(
         before,
         peer=peer,
-        value=encode(peer),
+        value=encode_peer(peer),
         is_connected=local.is_connected,
-        over=local.over,
-        heard_at=local.heard_at,
+        end_reason=local.end_reason,
+        last_heartbeat_at=local.last_heartbeat_at,
         has_joined=False,
-        is_told=False,
+        is_heartbeat_answered=False,
     )
-    state = state.without_local(former).with_local(number, after)
-    if after.changing is None:
+    state = state.drop_local_member(previous).with_local_member(number, after)
+    if after.pending_change is None:
         return state
-    return replace(state, changing=state.changing.changed(after.changing, number))
+    return replace(
+        state, members_by_pending_change=state.members_by_pending_change.with_entry(after.pending_change, number)
+    )
 
 
-def _refused_at(
-    state: Session, local: Local, rival: Peer | None, now: float, rules: SessionRules, *, is_here: bool
+def _compute_refusal_time(
+    state: PeersSession, local: LocalMember, rival: PeerRecord | None, now: float, rules: SessionRules, *, is_here: bool
 ) -> float:
-    """Return when a member is refused if the other one with its identifier has not ended."""
-    # A rival that is the same process is its own former connection, or its own key under a former lease.
+    """Return the time at which a member is refused if another member still has its identifier."""
+    # A rival that is the same process is its own previous connection, or its own key under a previous lease.
     is_other = rival is not None and (is_here or not rival.is_same_process(local.peer))
     # Without the store, the end of the other one would not be seen. A full one may keep the keys of an ended one.
-    if not is_other or local.over or not state.is_entitled(now, rules) or is_full_refusal(state.trouble):
+    if (
+        not is_other
+        or local.end_reason
+        or not state.has_valid_lease(now, rules)
+        or is_database_full_error(state.last_error)
+    ):
         return inf
-    if local.refused_at < inf:
-        return local.refused_at
+    if local.refusal_deadline < inf:
+        return local.refusal_deadline
     # A rival here is either alive, or its end is noticed in a moment. One on a lost host vanishes with the lease.
-    others = (state.locals[number] for number in state.numbers[local.name])
+    others = (state.local_members[number] for number in state.member_numbers[local.name])
     is_alive = any(each is not local and each.is_connected and each.has_joined for each in others)
-    return now + (TWIN_S if is_alive else rules.ttl_s + 2 * TWIN_S)
+    return now + (DUPLICATE_WAIT_S if is_alive else rules.ttl_s + 2 * DUPLICATE_WAIT_S)
 
 
-def _taken(local: Local, rival: Peer) -> str:
+def _describe_duplicate_identifier(local: LocalMember, rival: PeerRecord) -> str:
     at = f"{rival.machine or 'another host'}, pid {rival.process.pid}"
     if rival.is_same_process(local.peer):
         at += ", which is this process"
@@ -141,68 +160,85 @@ def _taken(local: Local, rival: Peer) -> str:
 # Messages to the member
 
 
-def _tell(
-    state: Session, number: int, local: Local, now: float, rules: SessionRules, *, is_own: bool
-) -> tuple[Local, list[Effect]]:
+def _notify_member(
+    state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionRules, *, is_own: bool
+) -> tuple[LocalMember, list[Effect]]:
     """Tell a member that it has joined, whether it leads, and whether it must stop."""
-    own, group = candidate_of(state, local), state.group_of(local)
-    if own is None and (local.has_stopped or local.stop_why):
+    own, group = find_own_candidate(state, local), state.get_group(local)
+    if own is None and (local.has_stopped or local.stop_reason):
         # It has handed over, and may lead again.
-        local = replace(local, has_stopped=False, stop_why="")
-    if not local.is_connected or local.over or state.is_heir or not (local.has_joined or is_own):
+        local = replace(local, has_stopped=False, stop_reason="")
+    if not local.is_connected or local.end_reason or state.is_taking_over_lease or not (local.has_joined or is_own):
         return local, []
     effects: list[Effect] = []
     if not local.has_joined:
-        member = member_of(state, local)[0]
+        member = find_stored_member(state, local)[0]
         if member is not None and member.peer.since != local.peer.since:
             # It was a member before the daemon started.
             peer = replace(local.peer, since=member.peer.since)
-            local = replace(local, peer=peer, value=encode(peer))
-        local = replace(local, has_joined=True, heard_at=now)
-        effects.append(Joined(number=number))
+            local = replace(local, peer=peer, value=encode_peer(peer))
+        local = replace(local, has_joined=True, last_heartbeat_at=now)
+        effects.append(JoinAccepted(number=number))
     is_first = own is not None and own is group.leader
-    must_stop = is_first and not local.stop_why and (why := _reason_to_stop(group, local))
+    must_stop = is_first and not local.stop_reason and (why := _find_reason_to_stop_leading(group, local))
     if must_stop:
         # A member that does not lead yet does not begin.
-        local = replace(local, stop_why=why, has_stopped=local.has_stopped or local.until <= now)
-    until = certain_until(state, local, rules)
-    leads = is_first and state.is_sure and not local.is_silent(now, rules) and not local.has_stopped and now < until
+        local = replace(local, stop_reason=why, has_stopped=local.has_stopped or local.leads_until <= now)
+    until = compute_certainty_deadline(state, local, rules)
+    leads = (
+        is_first
+        and state.is_listed_since_lease_lapse
+        and not local.is_silent(now, rules)
+        and not local.has_stopped
+        and now < until
+    )
     token = group.token if leads else 0
-    if not local.is_told or token != local.token:
-        effects.append(Leads(number=number, token=token, until=until))
-        local = replace(local, is_told=True, token=token, until=max(local.until, until) if leads else local.until)
+    if not local.is_heartbeat_answered or token != local.token:
+        effects.append(LeadershipStatus(number=number, token=token, until=until))
+        local = replace(
+            local,
+            is_heartbeat_answered=True,
+            token=token,
+            leads_until=max(local.leads_until, until) if leads else local.leads_until,
+        )
     if must_stop and not local.has_stopped:
-        effects.append(StopLeading(number=number, token=group.token, why=local.stop_why))
+        effects.append(StopLeading(number=number, token=group.token, why=local.stop_reason))
     return local, effects
 
 
-def _reason_to_stop(group: Group, local: Local) -> str:
+def _find_reason_to_stop_leading(group: GroupState, local: LocalMember) -> str:
     if not local.peer.may_lead:
         return "it is on standby"
     asked = group.hand_over
     if asked is None or asked.token != group.token:
         return ""
-    is_ready = len(group.candidates) > 1 and (not asked.to or candidate_named(group, asked.to) is not None)
-    if not is_ready or ahead_of(group, asked.to):
+    is_ready = len(group.candidates) > 1 and (
+        not asked.next_leader or find_candidate(group, asked.next_leader) is not None
+    )
+    if not is_ready or list_candidates_ahead(group, asked.next_leader):
         return ""
-    return f"{asked.by} had it hand over" + (f" to {asked.to}" if asked.to else "")
+    return f"{asked.requester} had it hand over" + (f" to {asked.next_leader}" if asked.next_leader else "")
 
 
-def _change(
-    state: Session, number: int, local: Local, now: float, rules: SessionRules
-) -> tuple[Session, Local, list[ChangeStore]]:
+def _begin_key_change(
+    state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionRules
+) -> tuple[PeersSession, LocalMember, list[ChangeStore]]:
     """Begin the next change of the member's keys, if one is due and possible."""
-    is_busy = local.changing is not None or now < local.change_at or state.revision < local.awaited
-    if is_busy or state.lease is None or state.is_heir:
+    is_busy = local.pending_change is not None or now < local.next_change_at or state.revision < local.awaited_revision
+    if is_busy or state.lease is None or state.is_taking_over_lease:
         return state, local, []
-    change = next_change(state, local, state.lease, now, rules)
+    change = plan_next_transaction(state, local, state.lease, now, rules)
     if change is None:
         return state, local, []
     operations, conditions = change
-    own, last = candidate_of(state, local), state.last_change + 1
+    own, last = find_own_candidate(state, local), state.last_change_number + 1
     if own is not None and Delete(key=own.key) in operations:
-        local = replace(local, has_stopped=True, stop_why=local.stop_why or "it did not answer")
-    conditions.append(HasRevision(key=keys.daemon_key(state.lease.number), mod_revision=state.daemon_revision))
+        local = replace(local, has_stopped=True, stop_reason=local.stop_reason or "it did not answer")
+    conditions.append(HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_revision))
     request = ChangeStore(number=last, operations=tuple(operations), conditions=tuple(conditions))
-    state = replace(state, last_change=last, changing=state.changing.changed(last, number))
-    return state, replace(local, changing=last), [request]
+    state = replace(
+        state,
+        last_change_number=last,
+        members_by_pending_change=state.members_by_pending_change.with_entry(last, number),
+    )
+    return state, replace(local, pending_change=last), [request]

@@ -15,57 +15,57 @@ _NO_PROCESS = ProcessId(pid=0, start_ticks=0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Peer:
+class PeerRecord:
     """A process that has joined a group."""
 
     identifier: str
     host: str = ""
-    """The address at which others reach it, with `port`; both are for the group's own use."""
+    """The address at which others reach the member, with `port`; both are for the group's own use."""
     port: int = 0
     metadata: Mapping[str, Any] = field(default_factory=dict, hash=False)
     """Any JSON object."""
     standby: bool = False
-    """It never leads."""
+    """Whether the member is on standby, and so never leads."""
     votes: bool = True
-    """False: it takes no part in elections, as all members of a group without a leader."""
+    """Whether the member takes part in elections. In a group without a leader, no member does."""
     machine: str = ""
-    """The name of its machine."""
+    """The name of the member's machine."""
     boot: str = ""
-    """The boot of that machine in which its process runs."""
+    """The identifier of the machine's boot in which the process runs."""
     process: ProcessId = _NO_PROCESS
     since: float = 0.0
-    """When it joined, in seconds since the epoch."""
+    """The time at which the member joined, in seconds since the epoch."""
     services: tuple[Location, ...] = ()
-    """Where it serves. These locations are registered for the balancer as long as it is a member."""
-    link: str = ""
+    """The locations at which the member serves. They are registered for the balancer while it is a member."""
+    link_address: str = ""
     """The address at which the daemon of its host takes messages from other hosts; empty: it takes none."""
 
     @property
     def may_lead(self) -> bool:
-        """Whether it can be elected."""
+        """Whether the member can be elected."""
         return self.votes and not self.standby
 
-    def is_same_process(self, other: Peer) -> bool:
-        """Return whether both are one process."""
+    def is_same_process(self, other: PeerRecord) -> bool:
+        """Return whether both records describe the same process."""
         return self.process == other.process and self.boot == other.boot
 
 
-def encode(peer: Peer) -> str:
+def encode_peer(peer: PeerRecord) -> str:
     """Return the value of a member's key."""
-    services = [location_key.key_of(each) for each in peer.services]
+    services = [location_key.build_location_key(each) for each in peer.services]
     own: dict[str, Any] = {
         "votes": peer.votes,
         "boot": peer.boot,
         "start": peer.process.start_ticks,
         "services": services,
     }
-    if peer.link:
-        own["link"] = peer.link
+    if peer.link_address:
+        own["link"] = peer.link_address
     return json.dumps(to_document(peer) | own)
 
 
-def to_document(peer: Peer) -> dict[str, Any]:
-    """Return what other members see of it."""
+def to_document(peer: PeerRecord) -> dict[str, Any]:
+    """Return the fields of a member that other members see."""
     return {
         "identifier": peer.identifier,
         "host": peer.host,
@@ -78,7 +78,7 @@ def to_document(peer: Peer) -> dict[str, Any]:
     }
 
 
-def decode(identifier: str, text: str) -> Peer:
+def decode_peer(identifier: str, text: str) -> PeerRecord:
     """Return the member that a value describes. Fields that are missing or unusable get their defaults."""
     try:
         found = json.loads(text)
@@ -86,25 +86,25 @@ def decode(identifier: str, text: str) -> Peer:
         found = None
     document = found if isinstance(found, dict) else {}
 
-    def value(name: str, kind: type | tuple[type, ...], default: Any) -> Any:
+    def read_field(name: str, kind: type | tuple[type, ...], default: Any) -> Any:
         given = document.get(name, default)
         return given if isinstance(given, kind) else default
 
-    return Peer(
+    return PeerRecord(
         identifier=identifier,
-        host=value("host", str, ""),
-        port=value("port", int, 0),
-        metadata=value("metadata", dict, {}),
-        standby=value("standby", bool, False),  # noqa: FBT003 - a default
-        votes=value("votes", bool, True),  # noqa: FBT003 - a default
-        machine=value("machine", str, ""),
-        boot=value("boot", str, ""),
-        process=ProcessId(pid=value("pid", int, 0), start_ticks=value("start", int, 0)),
-        since=float(value("since", (int, float), 0.0)),
+        host=read_field("host", str, ""),
+        port=read_field("port", int, 0),
+        metadata=read_field("metadata", dict, {}),
+        standby=read_field("standby", bool, False),  # noqa: FBT003 - a default
+        votes=read_field("votes", bool, True),  # noqa: FBT003 - a default
+        machine=read_field("machine", str, ""),
+        boot=read_field("boot", str, ""),
+        process=ProcessId(pid=read_field("pid", int, 0), start_ticks=read_field("start", int, 0)),
+        since=float(read_field("since", (int, float), 0.0)),
         services=tuple(
             location
-            for key in value("services", list, [])
-            if isinstance(key, str) and (location := location_key.location_of(key)) is not None
+            for key in read_field("services", list, [])
+            if isinstance(key, str) and (location := location_key.parse_location_key(key)) is not None
         ),
-        link=value("link", str, ""),
+        link_address=read_field("link", str, ""),
     )

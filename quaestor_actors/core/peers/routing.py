@@ -4,33 +4,35 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from quaestor_actors.core.peers.group import Group, Member
+from quaestor_actors.core.peers.group import GroupState, StoredMember
 
-MOST_NAMED = 10
+MAX_LISTED_MEMBERS = 10
 
-ABSENT = "absent"
-"""The receiver was not there, so it has not got the message."""
-CUT = "cut"
-"""The way broke, or the receiver's process has ended. It may have handled the message or not."""
+RECEIVER_ABSENT = "absent"
+"""The failure kind for a receiver that was not there, and so did not get the message."""
+CONNECTION_CUT = "cut"
+"""The failure kind for a broken connection or an ended receiver. The message may have been handled."""
 NOT_LEADER = "not_leader"
-"""The receiver does not lead, and has not handled the message."""
-REPEATED = frozenset({ABSENT, CUT, NOT_LEADER})
-"""After these failures, the message goes to the same member again, or to the next leader."""
+"""The failure kind for a receiver that does not lead, and has not handled the message."""
+RETRIED_FAILURES = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
+"""The failure kinds after which a message is sent again, to the same member or to the next leader."""
 
 
-class Failure(NamedTuple):
+class DeliveryFailure(NamedTuple):
     """The reason why a message gets no answer."""
 
     kind: str
     reason: str
 
 
-def receiver(group: str, known: Group, to: str | None, *, is_repeat: bool) -> Member | Failure | None:
+def select_receiver(
+    group: str, known: GroupState, to: str | None, *, is_repeat: bool
+) -> StoredMember | DeliveryFailure | None:
     """Return the member that gets a message; None: wait for the next leader.
 
     Args:
         group: the name of the group.
-        known: its present state.
+        known: the group's current state.
         to: the identifier of the member; None: the leader.
         is_repeat: whether the message may have arrived before.
     """
@@ -38,16 +40,18 @@ def receiver(group: str, known: Group, to: str | None, *, is_repeat: bool) -> Me
         if (found := known.members.get(to)) is not None:
             return found
         if is_repeat:
-            return Failure("lost", f"{to} has ended, and may have handled the message or not")
-        return Failure("no_member", f"{group} has no member {to}; it has {_named(known)}")
+            return DeliveryFailure("lost", f"{to} has ended, and may have handled the message or not")
+        return DeliveryFailure("no_member", f"{group} has no member {to}; it has {_format_member_names(known)}")
     if known.leader is None or known.is_being_restored:
         return None
     if (found := known.members.get(known.leader.value)) is not None:
         return found
-    return Failure("no_member", f"{known.leader.value} leads {group}, and is another program, which takes no messages")
+    return DeliveryFailure(
+        "no_member", f"{known.leader.value} leads {group}, and is another program, which takes no messages"
+    )
 
 
-def _named(known: Group) -> str:
+def _format_member_names(known: GroupState) -> str:
     names = sorted(known.members)
-    more = f" and {len(names) - MOST_NAMED} more" if names[MOST_NAMED:] else ""
-    return ", ".join(names[:MOST_NAMED]) + more
+    more = f" and {len(names) - MAX_LISTED_MEMBERS} more" if names[MAX_LISTED_MEMBERS:] else ""
+    return ", ".join(names[:MAX_LISTED_MEMBERS]) + more

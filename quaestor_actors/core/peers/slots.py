@@ -22,117 +22,123 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasRev
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Slot:
+class WriteSlot:
     """A key of the daemon that one write at a time changes."""
 
     key: str
     revision: int = 0
-    """That of its last change; 0: it has yet to be created."""
+    """The revision of the slot's last change; 0: it has yet to be created."""
 
     def is_lost(self, found: KeyValue | None) -> bool:
-        """Return whether etcd lacks its last change: the lease has ended, or etcd has an older copy of its data."""
+        """Return whether etcd has lost the slot's last change: the lease has ended, or its data is an older copy."""
         return found is None or found.mod_revision < self.revision
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Slots:
+class WriteSlotPool:
     """All slots of a daemon under one lease."""
 
     prefix: str
-    """No other daemon has slots with it, not even the successor that goes on with the lease."""
+    """The key prefix of these slots. No other daemon uses it, not even a successor with the same lease."""
     lease: int
-    free: tuple[Slot, ...] = ()
-    open: tuple[Slot, ...] = ()
-    """Those of writes whose outcome is unknown. They are not used again."""
-    last: int = 0
+    free_slots: tuple[WriteSlot, ...] = ()
+    unresolved_slots: tuple[WriteSlot, ...] = ()
+    """The slots of writes whose outcome is unknown. They are not used again."""
+    last_number: int = 0
 
-    def taken(self) -> tuple[Slots, Slot]:
-        """Return a slot for a write, and the slots without it."""
-        if self.free:
-            return replace(self, free=self.free[:-1]), self.free[-1]
-        return replace(self, last=self.last + 1), Slot(key=f"{self.prefix}{self.last + 1}")
+    def acquire(self) -> tuple[WriteSlotPool, WriteSlot]:
+        """Return the pool without one slot, and that slot for a write."""
+        if self.free_slots:
+            return replace(self, free_slots=self.free_slots[:-1]), self.free_slots[-1]
+        return replace(self, last_number=self.last_number + 1), WriteSlot(key=f"{self.prefix}{self.last_number + 1}")
 
-    def released(self, slot: Slot) -> Slots:
-        """Return the slots after a write whose outcome is known. The slot may be one of the lease before."""
-        return replace(self, free=(*self.free, slot)) if slot.key.startswith(self.prefix) else self
+    def release(self, slot: WriteSlot) -> WriteSlotPool:
+        """Return the pool after a write whose outcome is known. The slot may belong to the previous lease."""
+        return replace(self, free_slots=(*self.free_slots, slot)) if slot.key.startswith(self.prefix) else self
 
-    def given_up(self, slot: Slot) -> Slots:
-        """Return the slots after a write whose outcome is unknown. The slot may be one of the lease before."""
-        return replace(self, open=(*self.open, slot)) if slot.key.startswith(self.prefix) else self
+    def abandon(self, slot: WriteSlot) -> WriteSlotPool:
+        """Return the pool after a write whose outcome is unknown. The slot may belong to the previous lease."""
+        return (
+            replace(self, unresolved_slots=(*self.unresolved_slots, slot)) if slot.key.startswith(self.prefix) else self
+        )
 
-    def without_free(self) -> Slots:
-        """Return the slots after one of them was lost, as the other free ones may be."""
-        return replace(self, free=())
+    def discard_free_slots(self) -> WriteSlotPool:
+        """Return the pool without its free slots. When one slot is lost, the other free ones may be, too."""
+        return replace(self, free_slots=())
 
-    def closing(self) -> tuple[tuple[Slot, ...], tuple[Operation, ...]]:
+    def plan_closing(self) -> tuple[tuple[WriteSlot, ...], tuple[Operation, ...]]:
         """Return the next slots to close, and the operations that do it."""
-        slots = self.open[:MAX_OPERATIONS]
+        slots = self.unresolved_slots[:MAX_OPERATIONS]
         return slots, tuple(Delete(key=each.key) for each in slots)
 
-    def closed(self, slots: Collection[Slot]) -> Slots:
-        """Return the slots after the end of writes whose outcome is unknown."""
-        return replace(self, open=tuple(each for each in self.open if each not in slots))
+    def forget_closed(self, slots: Collection[WriteSlot]) -> WriteSlotPool:
+        """Return the pool without these unresolved slots, which have been closed."""
+        return replace(self, unresolved_slots=tuple(each for each in self.unresolved_slots if each not in slots))
 
 
-class Step(StrEnum):
-    """The requests of a write. Each that changes the slot leaves its name there."""
+class WritePhase(StrEnum):
+    """The phases of a write. Each request that changes the slot stores the phase's name there."""
 
     WRITE = "write"
     CLOSE = "close"
-    LOOK = "look"
+    READ_SLOT = "look"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settled:
+class WriteResult:
     """The known outcome of a write."""
 
-    slot: Slot
+    slot: WriteSlot
     revision: int
-    """0: it has not taken effect, and never will."""
+    """The revision at which the write took effect; 0: it has not, and never will."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Writing:
+class WriteInFlight:
     """A write that is under way."""
 
     operations: tuple[Operation, ...]
     conditions: tuple[Condition, ...]
-    slot: Slot
+    slot: WriteSlot
     lease: int
-    step: Step = Step.WRITE
-    is_open: bool = False
+    phase: WritePhase = WritePhase.WRITE
+    has_unanswered_request: bool = False
     """Whether a request was not answered, and may still take effect."""
 
-    def transaction(self) -> tuple[tuple[Operation, ...], tuple[Condition, ...]]:
-        """Return the operations and conditions of the next request, unless that is a look at the slot."""
+    def build_transaction(self) -> tuple[tuple[Operation, ...], tuple[Condition, ...]]:
+        """Return the operations and conditions of the next request, unless that only reads the slot."""
         own = HasRevision(key=self.slot.key, mod_revision=self.slot.revision)
-        put = Put(key=self.slot.key, value=self.step, lease=self.lease)
-        if self.step is Step.CLOSE:
+        put = Put(key=self.slot.key, value=self.phase, lease=self.lease)
+        if self.phase is WritePhase.CLOSE:
             return (put,), (own,)
         return (*self.operations, put), (own, *self.conditions)
 
-    def unanswered(self) -> Writing:
+    def on_no_answer(self) -> WriteInFlight:
         """Return the write after a request without an answer."""
-        return replace(self, is_open=True)
+        return replace(self, has_unanswered_request=True)
 
-    def answered(self, outcome: Outcome) -> Writing | Settled:
+    def on_answer(self, outcome: Outcome) -> WriteInFlight | WriteResult:
         """Return the write after the answer to a transaction."""
         if outcome.succeeded:
             slot = replace(self.slot, revision=outcome.revision)
-            return Settled(slot=slot, revision=outcome.revision if self.step is Step.WRITE else 0)
-        if not self.is_open:
-            return Settled(slot=self.slot, revision=0)
-        return replace(self, step=Step.LOOK if self.step is Step.CLOSE else Step.CLOSE)
+            return WriteResult(slot=slot, revision=outcome.revision if self.phase is WritePhase.WRITE else 0)
+        if not self.has_unanswered_request:
+            return WriteResult(slot=self.slot, revision=0)
+        return replace(self, phase=WritePhase.READ_SLOT if self.phase is WritePhase.CLOSE else WritePhase.CLOSE)
 
-    def refused(self) -> Writing:
+    def on_error(self) -> WriteInFlight:
         """Return the write after an error of etcd that does not tell whether the request has taken effect."""
-        return replace(self, step=Step.LOOK)
+        return replace(self, phase=WritePhase.READ_SLOT)
 
-    def seen(self, found: KeyValue | None) -> Writing | Settled | None:
-        """Return the write after a look at the slot; None: the outcome stays unknown, as the slot is lost."""
+    def on_slot_read(self, found: KeyValue | None) -> WriteInFlight | WriteResult | None:
+        """Return the write after the slot was read; None: the outcome stays unknown, as the slot is lost."""
         if found is None or self.slot.is_lost(found):
             return None
         if found.mod_revision == self.slot.revision:
-            return replace(self, step=Step.CLOSE) if self.is_open else Settled(slot=self.slot, revision=0)
+            return (
+                replace(self, phase=WritePhase.CLOSE)
+                if self.has_unanswered_request
+                else WriteResult(slot=self.slot, revision=0)
+            )
         slot = replace(self.slot, revision=found.mod_revision)
-        return Settled(slot=slot, revision=found.mod_revision if found.value == Step.WRITE else 0)
+        return WriteResult(slot=slot, revision=found.mod_revision if found.value == WritePhase.WRITE else 0)

@@ -23,34 +23,36 @@ class OwnedRegistration:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Registry:
+class LocalRegistry:
     """All registrations by location, and the owners that have not announced theirs yet."""
 
     entries: Mapping[Location, OwnedRegistration] = field(default_factory=lambda: MappingProxyType({}))
-    awaited: frozenset[str] = frozenset()
+    awaited_owners: frozenset[str] = frozenset()
 
     @property
-    def complete(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether all awaited owners have announced their registrations."""
-        return not self.awaited
+        return not self.awaited_owners
 
 
-def announce(registry: Registry, owner: str, registrations: Iterable[Registration]) -> Registry:
+def replace_registrations(registry: LocalRegistry, owner: str, registrations: Iterable[Registration]) -> LocalRegistry:
     """Replace all registrations of an owner."""
     entries = {location: entry for location, entry in registry.entries.items() if entry.owner != owner}
     for registration in registrations:
         entries[registration.location] = OwnedRegistration(registration=registration, owner=owner)
-    return replace(registry, entries=MappingProxyType(entries), awaited=registry.awaited - {owner})
+    return replace(registry, entries=MappingProxyType(entries), awaited_owners=registry.awaited_owners - {owner})
 
 
-def offer(registry: Registry, owner: str, registrations: Iterable[Registration]) -> Registry:
+def replace_unclaimed_registrations(
+    registry: LocalRegistry, owner: str, registrations: Iterable[Registration]
+) -> LocalRegistry:
     """Replace all registrations of an owner, except at locations that another owner has registered."""
     entries = registry.entries
     free = [each for each in registrations if each.location not in entries or entries[each.location].owner == owner]
-    return announce(registry, owner, free)
+    return replace_registrations(registry, owner, free)
 
 
-def register(registry: Registry, owner: str, registrations: Iterable[Registration]) -> Registry:
+def register(registry: LocalRegistry, owner: str, registrations: Iterable[Registration]) -> LocalRegistry:
     """Add registrations. At a known location, only a later incarnation replaces the registration.
 
     A registration of another owner, such as an agent that was renamed, is always replaced.
@@ -65,7 +67,7 @@ def register(registry: Registry, owner: str, registrations: Iterable[Registratio
     return replace(registry, entries=MappingProxyType(entries))
 
 
-def deregister(registry: Registry, owner: str, registrations: Iterable[Registration]) -> Registry:
+def deregister(registry: LocalRegistry, owner: str, registrations: Iterable[Registration]) -> LocalRegistry:
     """Remove registrations of an owner, except those that a later incarnation has replaced."""
     entries = dict(registry.entries)
     for registration in registrations:
@@ -75,6 +77,6 @@ def deregister(registry: Registry, owner: str, registrations: Iterable[Registrat
     return replace(registry, entries=MappingProxyType(entries))
 
 
-def give_up_waiting(registry: Registry) -> Registry:
+def give_up_waiting(registry: LocalRegistry) -> LocalRegistry:
     """Stop waiting for owners that have not announced their registrations."""
-    return replace(registry, awaited=frozenset())
+    return replace(registry, awaited_owners=frozenset())

@@ -11,24 +11,24 @@ import re
 from quaestor_actors.core.location import Location
 
 PREFIX = "services/"
-"""The beginning of all keys of locations."""
+"""The prefix of all keys of locations."""
 
 _HIGHEST_PORT = 65535
-_PARTS = 5
-_ESCAPED = re.compile("%2F|%25")
+_KEY_PART_COUNT = 5
+_ESCAPE_SEQUENCE = re.compile("%2F|%25")
 _PORT = re.compile("[1-9][0-9]{0,4}")
 
 
-def key_of(location: Location) -> str:
+def build_location_key(location: Location) -> str:
     """Return the key of a location."""
-    scope, service, host = map(escaped, (location.scope, location.service_name, location.host_name))
+    scope, service, host = map(escape_key_part, (location.scope, location.service_name, location.host_name))
     return f"{PREFIX}{scope}/{service}/{host}/{location.port}/{'https' if location.use_tls else 'http'}"
 
 
-def location_of(key: str) -> Location | None:
+def parse_location_key(key: str) -> Location | None:
     """Return the location of a key, or None if the key has none."""
     parts = key.removeprefix(PREFIX).split("/")
-    if not key.startswith(PREFIX) or len(parts) != _PARTS:
+    if not key.startswith(PREFIX) or len(parts) != _KEY_PART_COUNT:
         return None
     scope, service, host, port, scheme = parts
     if not service or not host or scheme not in {"http", "https"}:
@@ -37,20 +37,20 @@ def location_of(key: str) -> Location | None:
     if not _PORT.fullmatch(port) or int(port) > _HIGHEST_PORT:
         return None
     location = Location(
-        scope=plain(scope),
-        service_name=plain(service),
-        host_name=plain(host),
+        scope=unescape_key_part(scope),
+        service_name=unescape_key_part(service),
+        host_name=unescape_key_part(host),
         port=int(port),
         use_tls=scheme == "https",
     )
-    return location if key_of(location) == key else None
+    return location if build_location_key(location) == key else None
 
 
-def escaped(part: str) -> str:
-    """Return a text as a part of a key, without any `/`."""
+def escape_key_part(part: str) -> str:
+    """Escape `/` and `%` in a text, so that it can be one part of a key."""
     return part.replace("%", "%25").replace("/", "%2F")
 
 
-def plain(part: str) -> str:
+def unescape_key_part(part: str) -> str:
     """Return the text of an escaped part."""
-    return _ESCAPED.sub(lambda found: "/" if found[0] == "%2F" else "%", part)
+    return _ESCAPE_SEQUENCE.sub(lambda found: "/" if found[0] == "%2F" else "%", part)

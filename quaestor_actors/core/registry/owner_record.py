@@ -12,22 +12,22 @@ PREFIX = "quaestor/owners/"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Owner:
+class LeaseOwner:
     """The cluster that holds a lease."""
 
     cluster: str
     host: str
-    """The name of its machine."""
+    """The name of the cluster's machine."""
     pid: int
-    """The process that keeps the lease alive."""
+    """The ID of the process that keeps the lease alive."""
 
 
-def key_of(lease: int) -> str:
+def build_owner_key(lease: int) -> str:
     """Return the key of the record for a lease."""
     return f"{PREFIX}{lease:x}"
 
 
-def lease_of(key: str) -> int | None:
+def parse_owner_key(key: str) -> int | None:
     """Return the lease of a record's key, or None if it is another key."""
     digits = key.removeprefix(PREFIX)
     if not key.startswith(PREFIX) or not digits or set(digits) - set("0123456789abcdef"):
@@ -35,12 +35,12 @@ def lease_of(key: str) -> int | None:
     return int(digits, 16)
 
 
-def encode(owner: Owner) -> str:
+def encode_owner(owner: LeaseOwner) -> str:
     """Return the value of a record."""
     return json.dumps(asdict(owner))
 
 
-def decode(text: str) -> Owner | None:
+def decode_owner(text: str) -> LeaseOwner | None:
     """Return the owner that a value names, or None if the value is no record."""
     try:
         document = json.loads(text)
@@ -51,4 +51,4 @@ def decode(text: str) -> Owner | None:
     cluster, host, pid = (document.get(name) for name in ("cluster", "host", "pid"))
     if not isinstance(cluster, str) or not isinstance(host, str) or not isinstance(pid, int):
         return None
-    return Owner(cluster=cluster, host=host, pid=pid)
+    return LeaseOwner(cluster=cluster, host=host, pid=pid)

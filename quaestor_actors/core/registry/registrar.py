@@ -1,10 +1,10 @@
 """Keeps the shared store in step with this machine's registrations, and followers in step with the store.
 
 `core.follower` holds the lease and follows the store. Keys that differ from this machine's registrations are written or
-deleted, one request at a time. Every decision compares the present state with the wanted one, and never relies on
+deleted, one request at a time. Every decision compares the current state with the wanted one, and never relies on
 earlier requests. So the registrar recovers whatever the store loses: the lease, the data, its quorum or itself.
 
-`decide` takes in one event. The caller performs the effects, and sends ClockAdvanced at `next_deadline`.
+`decide` takes in one event. The caller performs the effects, and sends ClockAdvanced at `compute_next_deadline`.
 """
 
 from __future__ import annotations
@@ -13,160 +13,177 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import Follower, Lease, LeaseLoss, Update
+from quaestor_actors.core.follower import FollowerUpdate, GrantedLease, KeyFollower, LeaseLoss
 from quaestor_actors.core.location import ClientTls, Location, Registration
-from quaestor_actors.core.registry.location_key import key_of, location_of
+from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 from quaestor_actors.core.registry.registrar_state import (
     Effect,
     Event,
-    Held,
+    HeldLocation,
+    LogWarning,
     NotifyFollowers,
-    OwnChanged,
-    OwnComplete,
-    Registrar,
+    OwnRegistrationsChanged,
+    OwnRegistrationsComplete,
     RegistrarRules,
-    Stored,
-    StoreState,
-    Warn,
+    RegistrarState,
+    StoreConnectionState,
+    StoredLocation,
 )
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
-from quaestor_actors.core.store_requests import Revoke, Write, WriteDone, WriteFailed
+from quaestor_actors.core.store_requests import RevokeLease, WriteDone, WriteFailed, WriteKeys
 
-OUTAGE_S = 1.0
-"""Anything shorter is no outage: no lease has ended, and people need not know."""
+MIN_OUTAGE_S = 1.0
+"""The seconds after which a store error counts as an outage. Before, no lease has ended; nobody is told."""
 
-REWRITE_S = 1.0
-"""A key that another client deletes again and again is written at most this often."""
+MIN_REWRITE_INTERVAL_S = 1.0
+"""The least seconds between two writes of a key that another client deletes again and again."""
 
-Touched = set[Location] | None
+TouchedLocations = set[Location] | None
 """Locations whose registration may have changed; None: all of them."""
 
 _NO_TLS = ClientTls()
 
 
-def create(
+def create_registrar(
     *,
     now: float,
     fallback: Iterable[Registration] = (),
     lease: int = NO_LEASE,
-    former: int = NO_LEASE,
+    previous_lease: int = NO_LEASE,
     kept_incarnations: Mapping[str, tuple[int, int]] | None = None,
-) -> Registrar:
+) -> RegistrarState:
     """Return the initial state.
 
     Args:
         now: monotonic seconds.
         fallback: the registrations that followers get until the store answers for the first time.
-        lease: the predecessor's lease, which the registrar goes on with if it is still alive.
-        former: the predecessor's lease, which the registrar replaces by a new one.
-        kept_incarnations: those of the predecessor, so that followers see the same incarnations.
+        lease: the predecessor's lease, which the registrar keeps using if it is still alive.
+        previous_lease: the predecessor's lease, which the registrar replaces by a new one.
+        kept_incarnations: the predecessor's incarnations, so that followers see the same incarnations.
     """
-    return Registrar(
+    return RegistrarState(
         fallback=tuple(fallback),
         kept_incarnations=dict(kept_incarnations or {}),
-        follower=Follower(lease=None if lease == NO_LEASE else Lease(number=lease, ends_at=now)),
-        former=former,
-        own_leases=frozenset({lease, former} - {NO_LEASE}),
+        follower=KeyFollower(lease=None if lease == NO_LEASE else GrantedLease(number=lease, ends_at=now)),
+        previous_lease=previous_lease,
+        own_leases=frozenset({lease, previous_lease} - {NO_LEASE}),
         created_at=now,
     )
 
 
-def decide(state: Registrar, event: Event, now: float, rules: RegistrarRules) -> tuple[Registrar, list[Effect]]:
+def decide(
+    state: RegistrarState, event: Event, now: float, rules: RegistrarRules
+) -> tuple[RegistrarState, list[Effect]]:
     """Return the next state, and the effects to perform."""
-    state, touched, effects = _handle(state, event, now, rules)
-    state = _without_trouble(state, now, rules)
-    state, expired = _without_expired_holds(state, now)
+    state, touched, effects = _handle_event(state, event, now, rules)
+    state = _clear_error_if_recovered(state, now, rules)
+    state, expired = _drop_expired_holds(state, now)
     touched = None if touched is None else touched | expired
-    following, requests = follower.next_requests(state.follower, now, rules)
+    following, requests = follower.take_due_requests(state.follower, now, rules)
     state = replace(state, follower=following)
-    state, writes = _next_write(state, now)
-    state, revocations = _next_revocation(state)
+    state, writes = _plan_next_write(state, now)
+    state, revocations = _plan_lease_revocation(state)
     effects += [*requests, *writes, *revocations]
     if _may_notify(state, now, rules):
-        state, news = notify_followers(state, touched, rules)
-        effects += news
+        state, notifications = notify_followers(state, touched, rules)
+        effects += notifications
     return state, effects
 
 
-def next_deadline(state: Registrar, now: float, rules: RegistrarRules) -> float | None:
-    """Return when the next ClockAdvanced is due, after a decision at `now`; None: only events change anything."""
-    times = [*follower.deadlines(state.follower, rules), *(held.until for held in state.held.values())]
+def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarRules) -> float | None:
+    """Return when the next ClockAdvanced is due after a decision at `now`, or None if no timer is needed."""
+    times = [
+        *follower.list_deadlines(state.follower, rules),
+        *(held.expires_at for held in state.held_locations.values()),
+    ]
     if state.view is None and state.is_complete:
         times.append(state.created_at + rules.first_view_wait_s)
     if state.rewrite_at is not None:
         times.append(state.rewrite_at)
-    if state.trouble is not None:
-        times.append(state.trouble.since + OUTAGE_S)
-    if state.dirty:
-        times.append(state.write_at)
+    if state.last_error is not None:
+        times.append(state.last_error.since + MIN_OUTAGE_S)
+    if state.dirty_keys:
+        times.append(state.next_write_at)
     # Whatever is due by now was decided on, or waits for an event.
     return min((at for at in times if at > now), default=None)
 
 
-def store_state(state: Registrar, now: float) -> StoreState:
+def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionState:
     """Return the state of the connection to the store, for people."""
     if state.has_listed:
-        return StoreState.DEGRADED if _is_outage(state, now) else StoreState.FOLLOWING
-    return StoreState.CONNECTING if state.view is None else StoreState.FALLBACK
+        return StoreConnectionState.DEGRADED if _is_outage(state, now) else StoreConnectionState.FOLLOWING
+    return StoreConnectionState.CONNECTING if state.view is None else StoreConnectionState.FALLBACK
 
 
 # Events
 
 
-def _handle(
-    state: Registrar, event: Event, now: float, rules: RegistrarRules
-) -> tuple[Registrar, Touched, list[Effect]]:
+def _handle_event(
+    state: RegistrarState, event: Event, now: float, rules: RegistrarRules
+) -> tuple[RegistrarState, TouchedLocations, list[Effect]]:
     match event:
-        case OwnChanged():
-            return *_own_changed(state, event), []
-        case OwnComplete():
+        case OwnRegistrationsChanged():
+            return *_apply_own_changes(state, event), []
+        case OwnRegistrationsComplete():
             return replace(state, is_complete=True), None, []
         case WriteDone():
             # A key without lease was in the view as another cluster's; now it is ours.
-            return _after_write(state, event, now), {found for key in event.put if (found := location_of(key))}, []
+            return (
+                _handle_write_done(state, event, now),
+                {found for key in event.put_keys if (found := parse_location_key(key))},
+                [],
+            )
         case WriteFailed():
-            state = _write_failed(state, event, now)
-            return _update(state, *follower.lose_lease(state.follower, event.gone, now), now, rules)
+            state = _handle_write_failure(state, event, now)
+            return _apply_follower_update(
+                state, *follower.lose_lease(state.follower, event.expired_lease, now), now, rules
+            )
         case _:
-            return _update(state, *follower.handle(state.follower, event, now, rules), now, rules)
+            return _apply_follower_update(
+                state, *follower.handle_follower_event(state.follower, event, now, rules), now, rules
+            )
 
 
-def _own_changed(state: Registrar, event: OwnChanged) -> tuple[Registrar, Touched]:
-    own = dict(state.own)
-    for location in event.removed:
-        own.pop(key_of(location), None)
-    own.update({key_of(added.location): added for added in event.added})
-    touched = {*event.removed, *(added.location for added in event.added)}
-    dirty = state.dirty | {key_of(location) for location in touched}
+def _apply_own_changes(
+    state: RegistrarState, event: OwnRegistrationsChanged
+) -> tuple[RegistrarState, TouchedLocations]:
+    own = dict(state.own_registrations)
+    for location in event.removed_locations:
+        own.pop(build_location_key(location), None)
+    own.update({build_location_key(added.location): added for added in event.added_registrations})
+    touched = {*event.removed_locations, *(added.location for added in event.added_registrations)}
+    dirty = state.dirty_keys | {build_location_key(location) for location in touched}
     # A held location that is registered here is no longer another cluster's.
-    held = {location: each for location, each in state.held.items() if key_of(location) not in own}
-    return replace(state, own=own, dirty=dirty, held=held), touched
+    held = {
+        location: each for location, each in state.held_locations.items() if build_location_key(location) not in own
+    }
+    return replace(state, own_registrations=own, dirty_keys=dirty, held_locations=held), touched
 
 
-def _write_failed(state: Registrar, event: WriteFailed, now: float) -> Registrar:
-    following = follower.with_trouble(state.follower, event.reason, now)
+def _handle_write_failure(state: RegistrarState, event: WriteFailed, now: float) -> RegistrarState:
+    following = follower.with_outage(state.follower, event.reason, now)
     return replace(
         state,
         follower=following,
         is_writing=False,
-        write_is_sound=False,
-        write_at=now + follower.retry_delay_s(following, now, refused=event.refused),
-        dirty=state.dirty | frozenset(event.keys),
+        has_last_write_succeeded=False,
+        next_write_at=now + follower.compute_retry_delay_s(following, now, is_refused=event.is_refused),
+        dirty_keys=state.dirty_keys | frozenset(event.keys),
     )
 
 
 # The content of the store
 
 
-def _update(
-    state: Registrar, following: Follower, update: Update, now: float, rules: RegistrarRules
-) -> tuple[Registrar, Touched, list[Effect]]:
+def _apply_follower_update(
+    state: RegistrarState, following: KeyFollower, update: FollowerUpdate, now: float, rules: RegistrarRules
+) -> tuple[RegistrarState, TouchedLocations, list[Effect]]:
     before, state = state.follower, replace(state, follower=following)
     if state.lease != NO_LEASE and state.lease not in state.own_leases:
         state = replace(state, own_leases=state.own_leases | {state.lease})
     match update:
         case Listing():
-            holds = update.revision < before.revision or _must_hold(state, now)
+            holds = update.revision < before.revision or _must_hold_vanished_locations(state, now)
             state, warnings = _with_listing(state, update, now, rules, holds=holds)
             return state, None, [*warnings]
         case WatchBatch():
@@ -182,47 +199,56 @@ def _update(
 
 
 def _with_listing(
-    state: Registrar, listing: Listing, now: float, rules: RegistrarRules, *, holds: bool
-) -> tuple[Registrar, list[Warn]]:
-    """Return the state with exactly the listed locations, and warnings; `holds`: those that are gone are held."""
-    stored: dict[str, Stored] = {}
-    garbage: list[str] = []
+    state: RegistrarState, listing: Listing, now: float, rules: RegistrarRules, *, holds: bool
+) -> tuple[RegistrarState, list[LogWarning]]:
+    """Return the state with exactly the listed locations, and warnings. With `holds`, vanished ones are held."""
+    stored: dict[str, StoredLocation] = {}
+    unknown_keys: list[str] = []
     for entry in listing.entries:
-        location = location_of(entry.key)
+        location = parse_location_key(entry.key)
         if location is None:
-            garbage.append(entry.key)
+            unknown_keys.append(entry.key)
         else:
-            stored[entry.key] = _stored_entry(state, entry, location, carries_on=holds)
-    held = {location: each for location, each in state.held.items() if key_of(location) not in stored}
+            stored[entry.key] = _build_stored_location(state, entry, location, keeps_incarnation=holds)
+    held = {
+        location: each for location, each in state.held_locations.items() if build_location_key(location) not in stored
+    }
     if holds:
         held |= {
-            gone.location: Held(registration=_registration_of(gone, rules), until=now + rules.hold_s)
-            for key, gone in state.stored.items()
-            if key not in stored and _is_of_others(state, key, gone)
+            gone.location: HeldLocation(registration=_to_registration(gone, rules), expires_at=now + rules.hold_s)
+            for key, gone in state.stored_locations.items()
+            if key not in stored and _belongs_to_other_cluster(state, key, gone)
         }
-    state, warnings = _warn_of_garbage(state, garbage)
-    # Any of them may have changed; `_next_write` skips those that are right.
+    state, warnings = _warn_of_unknown_keys(state, unknown_keys)
+    # Any of them may have changed; `_plan_next_write` skips those that are right.
     ours = {key for key, each in stored.items() if each.lease in state.own_leases}
-    dirty = frozenset(state.own) | ours
+    dirty = frozenset(state.own_registrations) | ours
     kept_incarnations = {
-        key: _kept_incarnation(each) for key, each in stored.items() if each.incarnation != each.create_revision
+        key: _build_incarnation_pair(each) for key, each in stored.items() if each.incarnation != each.create_revision
     }
-    state = replace(state, kept_incarnations=kept_incarnations, stored=stored, held=held, has_listed=True, dirty=dirty)
+    state = replace(
+        state,
+        kept_incarnations=kept_incarnations,
+        stored_locations=stored,
+        held_locations=held,
+        has_listed=True,
+        dirty_keys=dirty,
+    )
     return state, warnings
 
 
 def _with_batch(
-    state: Registrar, batch: WatchBatch, now: float, rules: RegistrarRules
-) -> tuple[Registrar, set[Location], list[Warn]]:
+    state: RegistrarState, batch: WatchBatch, now: float, rules: RegistrarRules
+) -> tuple[RegistrarState, set[Location], list[LogWarning]]:
     """Return the state after changes in the store, the locations that have changed, and warnings."""
-    holds = _must_hold(state, now)
-    stored, held = dict(state.stored), dict(state.held)
+    holds = _must_hold_vanished_locations(state, now)
+    stored, held = dict(state.stored_locations), dict(state.held_locations)
     touched: set[Location] = set()
-    garbage: list[str] = []
+    unknown_keys: list[str] = []
     for event in batch.events:
-        location = location_of(event.key)
+        location = parse_location_key(event.key)
         if location is None:
-            garbage.append(event.key)
+            unknown_keys.append(event.key)
             continue
         before = stored.get(event.key)
         if before is not None and event.mod_revision <= before.mod_revision:
@@ -230,44 +256,51 @@ def _with_batch(
             continue
         touched.add(location)
         if isinstance(event, KeyValue):
-            stored[event.key] = _stored_entry(state, event, location, carries_on=location in held)
+            stored[event.key] = _build_stored_location(state, event, location, keeps_incarnation=location in held)
             held.pop(location, None)
         elif before is not None:
             del stored[event.key]
-            if holds and _is_of_others(state, event.key, before):
-                held[location] = Held(registration=_registration_of(before, rules), until=now + rules.hold_s)
-    state, warnings = _warn_of_garbage(state, garbage)
-    dirty = state.dirty | {key_of(location) for location in touched}
+            if holds and _belongs_to_other_cluster(state, event.key, before):
+                held[location] = HeldLocation(
+                    registration=_to_registration(before, rules), expires_at=now + rules.hold_s
+                )
+    state, warnings = _warn_of_unknown_keys(state, unknown_keys)
+    dirty = state.dirty_keys | {build_location_key(location) for location in touched}
     state = replace(state, kept_incarnations=_with_kept_incarnations(state, stored, batch))
-    return replace(state, stored=stored, held=held, dirty=dirty), touched, warnings
+    return replace(state, stored_locations=stored, held_locations=held, dirty_keys=dirty), touched, warnings
 
 
-def _with_longer_holds(state: Registrar, now: float, rules: RegistrarRules) -> Registrar:
+def _with_longer_holds(state: RegistrarState, now: float, rules: RegistrarRules) -> RegistrarState:
     """Return the state when the store answers again: after an outage, held locations are held for the full time."""
-    if not state.held or not _is_outage(state, now):
+    if not state.held_locations or not _is_outage(state, now):
         return state
     until = now + rules.hold_s
-    return replace(state, held={location: replace(each, until=until) for location, each in state.held.items()})
+    return replace(
+        state,
+        held_locations={location: replace(each, expires_at=until) for location, each in state.held_locations.items()},
+    )
 
 
-def _must_hold(state: Registrar, now: float) -> bool:
+def _must_hold_vanished_locations(state: RegistrarState, now: float) -> bool:
     return now < state.hold_until or _is_outage(state, now)
 
 
-def _is_of_others(state: Registrar, key: str, stored: Stored) -> bool:
-    return key not in state.own and stored.lease not in state.own_leases
+def _belongs_to_other_cluster(state: RegistrarState, key: str, stored: StoredLocation) -> bool:
+    return key not in state.own_registrations and stored.lease not in state.own_leases
 
 
-def _stored_entry(state: Registrar, entry: KeyValue, location: Location, *, carries_on: bool) -> Stored:
-    before, held = state.stored.get(entry.key), state.held.get(location)
+def _build_stored_location(
+    state: RegistrarState, entry: KeyValue, location: Location, *, keeps_incarnation: bool
+) -> StoredLocation:
+    before, held = state.stored_locations.get(entry.key), state.held_locations.get(location)
     created, incarnation = state.kept_incarnations.get(entry.key, (entry.create_revision, entry.create_revision))
     if created != entry.create_revision:
         incarnation = entry.create_revision
-    if before is not None and (carries_on or before.create_revision == entry.create_revision):
+    if before is not None and (keeps_incarnation or before.create_revision == entry.create_revision):
         incarnation = before.incarnation
     elif held is not None:
         incarnation = held.registration.incarnation
-    return Stored(
+    return StoredLocation(
         location=location,
         incarnation=incarnation,
         create_revision=entry.create_revision,
@@ -276,16 +309,16 @@ def _stored_entry(state: Registrar, entry: KeyValue, location: Location, *, carr
     )
 
 
-def _kept_incarnation(stored: Stored) -> tuple[int, int]:
+def _build_incarnation_pair(stored: StoredLocation) -> tuple[int, int]:
     return stored.create_revision, stored.incarnation
 
 
 def _with_kept_incarnations(
-    state: Registrar, stored: Mapping[str, Stored], batch: WatchBatch
+    state: RegistrarState, stored: Mapping[str, StoredLocation], batch: WatchBatch
 ) -> Mapping[str, tuple[int, int]]:
     changed = {event.key: stored.get(event.key) for event in batch.events}
     new = {
-        key: _kept_incarnation(each)
+        key: _build_incarnation_pair(each)
         for key, each in changed.items()
         if each and each.incarnation != each.create_revision
     }
@@ -294,51 +327,53 @@ def _with_kept_incarnations(
     return {key: pair for key, pair in state.kept_incarnations.items() if key not in changed} | new
 
 
-def _warn_of_garbage(state: Registrar, garbage: list[str]) -> tuple[Registrar, list[Warn]]:
-    if not garbage or state.has_warned:
+def _warn_of_unknown_keys(state: RegistrarState, unknown_keys: list[str]) -> tuple[RegistrarState, list[LogWarning]]:
+    if not unknown_keys or state.has_warned_of_unknown_keys:
         return state, []
-    text = f"the store has unknown keys, such as {garbage[0]!r}; they are skipped, without further warnings"
-    return replace(state, has_warned=True), [Warn(text=text)]
+    text = f"the store has unknown keys, such as {unknown_keys[0]!r}; they are skipped, without further warnings"
+    return replace(state, has_warned_of_unknown_keys=True), [LogWarning(text=text)]
 
 
 # The view of followers
 
 
-def _may_notify(state: Registrar, now: float, rules: RegistrarRules) -> bool:
+def _may_notify(state: RegistrarState, now: float, rules: RegistrarRules) -> bool:
     if state.view is not None:
         return True
     return state.is_complete and (state.has_listed or now >= state.created_at + rules.first_view_wait_s)
 
 
-def _without_expired_holds(state: Registrar, now: float) -> tuple[Registrar, set[Location]]:
+def _drop_expired_holds(state: RegistrarState, now: float) -> tuple[RegistrarState, set[Location]]:
     """Return the state without the locations that were held long enough, and these locations.
 
     While the store does not answer, none expires: their owners cannot register again.
     """
     if not state.follower.is_watching:
         return state, set()
-    expired = {location for location, each in state.held.items() if now >= each.until}
+    expired = {location for location, each in state.held_locations.items() if now >= each.expires_at}
     if not expired:
         return state, expired
-    return replace(state, held={key: each for key, each in state.held.items() if key not in expired}), expired
+    return replace(
+        state, held_locations={key: each for key, each in state.held_locations.items() if key not in expired}
+    ), expired
 
 
 def notify_followers(
-    state: Registrar, touched: Iterable[Location] | None, rules: RegistrarRules
-) -> tuple[Registrar, list[NotifyFollowers]]:
-    """Return the state with the present view, and the notification of its changes, if there are any.
+    state: RegistrarState, touched: Iterable[Location] | None, rules: RegistrarRules
+) -> tuple[RegistrarState, list[NotifyFollowers]]:
+    """Return the state with the current view, and the notification of its changes, if there are any.
 
     Args:
-        state: with the last view; without one, followers get a whole new view.
+        state: the state with the last view; without one, followers get a whole new view.
         touched: the only locations that may have changed; None: any may have.
         rules: say how to connect to the locations of others.
     """
     if state.view is None or touched is None:
-        return _notify_of_all(state, rules)
+        return _rebuild_view_and_notify(state, rules)
     view = dict(state.view)
     added, removed = [], []
     for location in touched:
-        after = _registration_at(state, location, rules)
+        after = _find_registration(state, location, rules)
         if after == view.get(location):
             continue
         if after is None:
@@ -349,66 +384,72 @@ def notify_followers(
             added.append(after)
     if not added and not removed:
         return state, []
-    return replace(state, view=view), [NotifyFollowers(whole=False, added=tuple(added), removed=tuple(removed))]
+    return replace(state, view=view), [
+        NotifyFollowers(is_snapshot=False, added_registrations=tuple(added), removed_locations=tuple(removed))
+    ]
 
 
-def _notify_of_all(state: Registrar, rules: RegistrarRules) -> tuple[Registrar, list[NotifyFollowers]]:
+def _rebuild_view_and_notify(
+    state: RegistrarState, rules: RegistrarRules
+) -> tuple[RegistrarState, list[NotifyFollowers]]:
     view = {each.location: each for each in state.fallback} if not state.has_listed else {}
-    view |= {location: each.registration for location, each in state.held.items()}
-    others = (each for each in state.stored.values() if each.lease not in state.own_leases)
-    view |= {each.location: _registration_of(each, rules) for each in others}
-    view |= {each.location: each for each in state.own.values()}
+    view |= {location: each.registration for location, each in state.held_locations.items()}
+    others = (each for each in state.stored_locations.values() if each.lease not in state.own_leases)
+    view |= {each.location: _to_registration(each, rules) for each in others}
+    view |= {each.location: each for each in state.own_registrations.values()}
     before = state.view
     state = replace(state, view=view)
     if before is None:
-        return state, [NotifyFollowers(whole=True, added=tuple(view.values()))]
+        return state, [NotifyFollowers(is_snapshot=True, added_registrations=tuple(view.values()))]
     added = tuple(each for location, each in view.items() if before.get(location) != each)
     removed = tuple(location for location in before if location not in view)
-    return state, [NotifyFollowers(whole=False, added=added, removed=removed)] if added or removed else []
+    return state, [
+        NotifyFollowers(is_snapshot=False, added_registrations=added, removed_locations=removed)
+    ] if added or removed else []
 
 
-def _registration_at(state: Registrar, location: Location, rules: RegistrarRules) -> Registration | None:
-    key = key_of(location)
-    own, stored = state.own.get(key), state.stored.get(key)
+def _find_registration(state: RegistrarState, location: Location, rules: RegistrarRules) -> Registration | None:
+    key = build_location_key(location)
+    own, stored = state.own_registrations.get(key), state.stored_locations.get(key)
     if own is not None:
         return own
     if stored is not None and stored.lease not in state.own_leases:
-        return _registration_of(stored, rules)
-    if (held := state.held.get(location)) is not None:
+        return _to_registration(stored, rules)
+    if (held := state.held_locations.get(location)) is not None:
         return held.registration
     if state.has_listed:
         return None
     return next((each for each in state.fallback if each.location == location), None)
 
 
-def _registration_of(stored: Stored, rules: RegistrarRules) -> Registration:
+def _to_registration(stored: StoredLocation, rules: RegistrarRules) -> Registration:
     tls = rules.tls.get(stored.location.service_name, _NO_TLS) if stored.location.use_tls else _NO_TLS
     is_static = stored.lease == NO_LEASE
     return Registration(location=stored.location, incarnation=stored.incarnation, tls=tls, is_static=is_static)
 
 
-# Trouble with the store
+# Errors of the store
 
 
-def _is_outage(state: Registrar, now: float) -> bool:
+def _is_outage(state: RegistrarState, now: float) -> bool:
     """Return whether the store has been unusable for long enough to count as an outage."""
-    return state.trouble is not None and now >= state.trouble.since + OUTAGE_S
+    return state.last_error is not None and now >= state.last_error.since + MIN_OUTAGE_S
 
 
-def _without_trouble(state: Registrar, now: float, rules: RegistrarRules) -> Registrar:
+def _clear_error_if_recovered(state: RegistrarState, now: float, rules: RegistrarRules) -> RegistrarState:
     # After a failed write, the store is sound again only when the next one has succeeded.
-    writes = state.write_is_sound or not (state.dirty or state.is_writing)
-    following = follower.without_trouble(state.follower)
-    if state.trouble is None or following.trouble is not None or not writes or state.lease == NO_LEASE:
+    writes = state.has_last_write_succeeded or not (state.dirty_keys or state.is_writing)
+    following = follower.clear_resolved_outage(state.follower)
+    if state.last_error is None or following.outage is not None or not writes or state.lease == NO_LEASE:
         return state
     hold_until = now + rules.hold_s if _is_outage(state, now) else state.hold_until
-    return replace(state, follower=following, hold_until=hold_until, write_is_sound=True)
+    return replace(state, follower=following, hold_until=hold_until, has_last_write_succeeded=True)
 
 
 # Requests: what to write
 
 
-def _next_write(state: Registrar, now: float) -> tuple[Registrar, list[Write]]:
+def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState, list[WriteKeys]]:
     """Return the state, and the next write, if one is due and possible.
 
     A key under another cluster's lease is left alone: that cluster serves at this location as well. When its lease
@@ -416,21 +457,21 @@ def _next_write(state: Registrar, now: float) -> tuple[Registrar, list[Write]]:
     serving; it is put under our lease at once.
     """
     state = replace(state, rewrite_at=None)
-    if state.is_writing or not _may_write(state) or not state.dirty or now < state.write_at:
+    if state.is_writing or not _may_write(state) or not state.dirty_keys or now < state.next_write_at:
         return state, []
     puts: list[tuple[str, str]] = []
     removals: list[tuple[str, int]] = []
     waiting: set[str] = set()
     rewrite_at: list[float] = []
-    for key in sorted(state.dirty):
-        stored = state.stored.get(key)
+    for key in sorted(state.dirty_keys):
+        stored = state.stored_locations.get(key)
         if _needs_put(state, key):
-            lease, at = state.written.get(key, (NO_LEASE, 0.0))
-            if lease == state.lease and now < at + REWRITE_S:
-                rewrite_at.append(at + REWRITE_S)
+            lease, at = state.recent_writes.get(key, (NO_LEASE, 0.0))
+            if lease == state.lease and now < at + MIN_REWRITE_INTERVAL_S:
+                rewrite_at.append(at + MIN_REWRITE_INTERVAL_S)
                 waiting.add(key)
             elif len(puts) < MAX_OPERATIONS:
-                puts.append((key, state.own[key].location.service_name))
+                puts.append((key, state.own_registrations[key].location.service_name))
             else:
                 waiting.add(key)
         elif stored is not None and _needs_removal(state, key):
@@ -438,38 +479,40 @@ def _next_write(state: Registrar, now: float) -> tuple[Registrar, list[Write]]:
                 removals.append((key, stored.lease))
             else:
                 waiting.add(key)
-    state = replace(state, dirty=frozenset(waiting), rewrite_at=min(rewrite_at, default=None))
+    state = replace(state, dirty_keys=frozenset(waiting), rewrite_at=min(rewrite_at, default=None))
     if not puts and not removals:
         return state, []
-    write = Write(lease=state.lease, puts=tuple(puts), removals=tuple(removals))
-    removing = {key: state.stored[key] for key, _ in removals}
-    return replace(state, is_writing=True, removing=removing), [write]
+    write = WriteKeys(lease=state.lease, puts=tuple(puts), removals=tuple(removals))
+    removing = {key: state.stored_locations[key] for key, _ in removals}
+    return replace(state, is_writing=True, pending_removals=removing), [write]
 
 
-def _after_write(state: Registrar, done: WriteDone, now: float) -> Registrar:
+def _handle_write_done(state: RegistrarState, done: WriteDone, now: float) -> RegistrarState:
     """Return the state after a write has succeeded."""
-    stored = dict(state.stored)
+    stored = dict(state.stored_locations)
     if done.revision > state.follower.revision:
         # Otherwise the watch has already delivered these puts, and perhaps later changes.
-        stored |= _put_entries(state, done)
-    for key in done.removed:
+        stored |= _build_written_entries(state, done)
+    for key in done.removed_keys:
         # If the entry is another one by now, the watch has delivered it since the write.
-        if key in stored and stored[key] == state.removing.get(key):
+        if key in stored and stored[key] == state.pending_removals.get(key):
             del stored[key]
-    times: dict[str, tuple[int, float]] = {key: at for key, at in state.written.items() if _is_recent(at, now)}
-    times |= dict.fromkeys(done.put, (done.lease, now))
-    for key in done.removed:
+    times: dict[str, tuple[int, float]] = {
+        key: at for key, at in state.recent_writes.items() if _is_recent_write(at, now)
+    }
+    times |= dict.fromkeys(done.put_keys, (done.lease, now))
+    for key in done.removed_keys:
         # We deleted it ourselves, so the limit on rewriting does not apply.
         times.pop(key, None)
-    return replace(state, stored=stored, written=times, is_writing=False, write_is_sound=True)
+    return replace(state, stored_locations=stored, recent_writes=times, is_writing=False, has_last_write_succeeded=True)
 
 
-def _put_entries(state: Registrar, done: WriteDone) -> dict[str, Stored]:
+def _build_written_entries(state: RegistrarState, done: WriteDone) -> dict[str, StoredLocation]:
     put = {}
-    for key in done.put:
-        before = state.stored.get(key)
-        if location := location_of(key):
-            put[key] = Stored(
+    for key in done.put_keys:
+        before = state.stored_locations.get(key)
+        if location := parse_location_key(key):
+            put[key] = StoredLocation(
                 location=location,
                 incarnation=before.incarnation if before else done.revision,
                 create_revision=before.create_revision if before else done.revision,
@@ -479,39 +522,43 @@ def _put_entries(state: Registrar, done: WriteDone) -> dict[str, Stored]:
     return put
 
 
-def _needs_put(state: Registrar, key: str) -> bool:
-    """Return whether a registration of this machine is missing in the store, or is not under the present lease.
+def _needs_put(state: RegistrarState, key: str) -> bool:
+    """Return whether a registration of this machine is missing in the store, or is not under the current lease.
 
     A key under another cluster's lease needs no put.
     """
     if not _belongs_in_store(state, key):
         return False
-    stored = state.stored.get(key)
+    stored = state.stored_locations.get(key)
     return stored is None or (stored.lease != state.lease and stored.lease in state.own_leases | {NO_LEASE})
 
 
-def _needs_removal(state: Registrar, key: str) -> bool:
+def _needs_removal(state: RegistrarState, key: str) -> bool:
     """Return whether a key under one of our leases has no registration on this machine that belongs in the store."""
-    stored = state.stored.get(key)
+    stored = state.stored_locations.get(key)
     return not _belongs_in_store(state, key) and stored is not None and stored.lease in state.own_leases
 
 
-def _belongs_in_store(state: Registrar, key: str) -> bool:
-    own = state.own.get(key)
+def _belongs_in_store(state: RegistrarState, key: str) -> bool:
+    own = state.own_registrations.get(key)
     return own is not None and not own.is_local
 
 
-def _next_revocation(state: Registrar) -> tuple[Registrar, list[Revoke]]:
+def _plan_lease_revocation(state: RegistrarState) -> tuple[RegistrarState, list[RevokeLease]]:
     """Return the revocation of the predecessor's lease once no key is left under it, and the state without it."""
-    is_busy = state.is_writing or state.dirty or not state.is_complete or not _may_write(state)
-    if state.former == NO_LEASE or is_busy or any(each.lease == state.former for each in state.stored.values()):
+    is_busy = state.is_writing or state.dirty_keys or not state.is_complete or not _may_write(state)
+    if (
+        state.previous_lease == NO_LEASE
+        or is_busy
+        or any(each.lease == state.previous_lease for each in state.stored_locations.values())
+    ):
         return state, []
-    return replace(state, former=NO_LEASE), [Revoke(lease=state.former)]
+    return replace(state, previous_lease=NO_LEASE), [RevokeLease(lease=state.previous_lease)]
 
 
-def _may_write(state: Registrar) -> bool:
-    return state.lease != NO_LEASE and state.follower.lease_is_sound and state.follower.is_current
+def _may_write(state: RegistrarState) -> bool:
+    return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.is_current
 
 
-def _is_recent(write: tuple[int, float], now: float) -> bool:
-    return now < write[1] + REWRITE_S
+def _is_recent_write(write: tuple[int, float], now: float) -> bool:
+    return now < write[1] + MIN_REWRITE_INTERVAL_S

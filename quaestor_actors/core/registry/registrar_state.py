@@ -8,10 +8,10 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import Follower, Trouble
+from quaestor_actors.core.follower import KeyFollower, StoreOutage
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.store import NO_LEASE
-from quaestor_actors.core.store_requests import Revoke, Write, WriteDone, WriteFailed
+from quaestor_actors.core.store_requests import RevokeLease, WriteDone, WriteFailed, WriteKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -19,38 +19,41 @@ class RegistrarRules:
     """Settings of a registrar. Times are seconds."""
 
     ttl_s: float = 10.0
-    """How long the lease lasts: the store drops this machine's locations so long after its registrar was lost."""
+    """The lease's time to live: the store drops this machine's locations this long after its registrar is lost."""
     refresh_s: float = 1.0
-    """How often the lease is kept alive, which also shows whether the store answers."""
+    """The seconds between two renewals of the lease, which also show whether the store answers."""
     first_view_wait_s: float = 3.0
-    """If the store has not answered by then, followers get a view without it."""
+    """The seconds to wait for the store's first answer, before followers get a view without it."""
     hold_s: float = 3.0
-    """Locations of others that vanish right after an outage stay in the view so long: their owners had it, too."""
+    """The seconds for which other clusters' locations stay in the view if they vanish right after an outage.
+
+    Their owners had the outage, too.
+    """
     tls: Mapping[str, ClientTls] = field(default_factory=lambda: MappingProxyType({}))
-    """How to connect to the locations of other registrars, by service name."""
+    """The TLS settings for the locations of other registrars, by service name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stored:
+class StoredLocation:
     """A location as the store has it."""
 
     location: Location
     incarnation: int
-    """It changes when the key is deleted and created again: the process behind it may be another one."""
+    """A number that changes when the key is deleted and created again, perhaps for another process."""
     create_revision: int
     mod_revision: int
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Held:
-    """A location of others that vanished from the store right after an outage."""
+class HeldLocation:
+    """Another cluster's location that vanished from the store right after an outage, and stays in the view."""
 
     registration: Registration
-    until: float
+    expires_at: float
 
 
-class StoreState(StrEnum):
+class StoreConnectionState(StrEnum):
     """The state of the connection to the store, for people."""
 
     CONNECTING = "connecting"
@@ -63,49 +66,49 @@ class StoreState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Registrar:
-    """The whole state. Treat mappings as read-only; times are seconds of the caller's monotonic clock."""
+class RegistrarState:
+    """The registrar's state. Treat mappings as read-only; times are seconds of the caller's monotonic clock."""
 
-    follower: Follower = field(default_factory=Follower)
+    follower: KeyFollower = field(default_factory=KeyFollower)
 
-    own: Mapping[str, Registration] = field(default_factory=dict)
+    own_registrations: Mapping[str, Registration] = field(default_factory=dict)
     """The registrations of this machine, by key."""
     is_complete: bool = False
     """Whether all owners have announced their registrations; before that, nothing is deleted."""
     fallback: tuple[Registration, ...] = ()
-    """In the view until the store answers for the first time."""
+    """The registrations that are in the view until the store answers for the first time."""
 
-    stored: Mapping[str, Stored] = field(default_factory=dict)
+    stored_locations: Mapping[str, StoredLocation] = field(default_factory=dict)
     """The locations in the store, by key."""
     has_listed: bool = False
     """Whether the store has ever answered with a list."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """`create_revision` and incarnation, by key, of locations that kept an older incarnation; for a successor."""
-    has_warned: bool = False
-    """Whether people know that the store has keys that are no locations."""
+    has_warned_of_unknown_keys: bool = False
+    """Whether a warning was logged about keys in the store that are no locations."""
 
     own_leases: frozenset[int] = frozenset()
     """All leases that this registrar, and its predecessor here, have had."""
-    former: int = NO_LEASE
+    previous_lease: int = NO_LEASE
     """A predecessor's lease, to be revoked when no key is left under it."""
 
-    dirty: frozenset[str] = frozenset()
+    dirty_keys: frozenset[str] = frozenset()
     """Keys that may have to be written or deleted."""
-    written: Mapping[str, tuple[int, float]] = field(default_factory=dict)
+    recent_writes: Mapping[str, tuple[int, float]] = field(default_factory=dict)
     """The lease and the time of the last write, by key; of recent writes only."""
     is_writing: bool = False
-    removing: Mapping[str, Stored] = field(default_factory=dict)
+    pending_removals: Mapping[str, StoredLocation] = field(default_factory=dict)
     """The keys that the last write was to delete, as they were in the store then."""
-    write_is_sound: bool = True
+    has_last_write_succeeded: bool = True
     """Whether the last write has succeeded."""
-    write_at: float = 0.0
-    """After a failure: the time of the next write."""
+    next_write_at: float = 0.0
+    """The earliest time of the next write after a failure."""
     rewrite_at: float | None = None
-    """When a key may be written again that was written, and lost, a moment ago."""
+    """The time at which a key that was just written, and lost, may be written again."""
 
     hold_until: float = 0.0
-    """Locations of others that vanish before this time are held."""
-    held: Mapping[Location, Held] = field(default_factory=dict)
+    """The time before which other clusters' locations that vanish are held in the view."""
+    held_locations: Mapping[Location, HeldLocation] = field(default_factory=dict)
 
     view: Mapping[Location, Registration] | None = None
     """The registrations that followers know; None: they know nothing yet."""
@@ -113,33 +116,33 @@ class Registrar:
 
     @property
     def lease(self) -> int:
-        """The present lease, or `NO_LEASE`."""
+        """The current lease, or `NO_LEASE`."""
         return NO_LEASE if self.follower.lease is None else self.follower.lease.number
 
     @property
-    def trouble(self) -> Trouble | None:
-        """Why the store cannot be used at present."""
-        return self.follower.trouble
+    def last_error(self) -> StoreOutage | None:
+        """The reason why the store cannot be used now; None: it can."""
+        return self.follower.outage
 
 
 # Events
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OwnChanged:
+class OwnRegistrationsChanged:
     """The registrations of this machine have changed."""
 
-    added: tuple[Registration, ...] = ()
-    """New ones; one at a known location replaces the one before it."""
-    removed: tuple[Location, ...] = ()
+    added_registrations: tuple[Registration, ...] = ()
+    """The new registrations. One at a known location replaces the previous one."""
+    removed_locations: tuple[Location, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class OwnComplete:
+class OwnRegistrationsComplete:
     """All owners have announced their registrations."""
 
 
-Event = follower.Event | OwnChanged | OwnComplete | WriteDone | WriteFailed
+Event = follower.FollowerEvent | OwnRegistrationsChanged | OwnRegistrationsComplete | WriteDone | WriteFailed
 
 
 # Effects
@@ -149,17 +152,17 @@ Event = follower.Event | OwnChanged | OwnComplete | WriteDone | WriteFailed
 class NotifyFollowers:
     """Send followers the registrations to add or replace, and the locations to remove."""
 
-    whole: bool
-    """Whether `added` replaces all that they know."""
-    added: tuple[Registration, ...] = ()
-    removed: tuple[Location, ...] = ()
+    is_snapshot: bool
+    """Whether the added registrations replace all that the followers know."""
+    added_registrations: tuple[Registration, ...] = ()
+    removed_locations: tuple[Location, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Warn:
+class LogWarning:
     """Log a warning."""
 
     text: str
 
 
-Effect = follower.Request | Revoke | Write | NotifyFollowers | Warn
+Effect = follower.FollowerRequest | RevokeLease | WriteKeys | NotifyFollowers | LogWarning

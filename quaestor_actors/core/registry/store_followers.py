@@ -1,4 +1,4 @@
-"""The registry's answer to an `OfferQuestion`, in place of the balancers that nobody can ask.
+"""The registry's answer to an `OfferQuestion`, on behalf of the balancers that cannot be asked.
 
 Those are balancers outside the cluster, of lost hosts, and of hosts with an earlier version. They follow the store. So
 the new location must be there, and they get a moment to check it.
@@ -7,27 +7,29 @@ the new location must be there, and they get a moment to check it.
 from __future__ import annotations
 
 from quaestor_actors.core.offer_question import OfferQuestion
-from quaestor_actors.core.registry.registrar_state import Registrar
+from quaestor_actors.core.registry.registrar_state import RegistrarState
 
-FOLLOW_S = 0.5
-"""The time for a balancer to read a new key, and to check health and load. `Registrar.written` covers that time."""
+PROPAGATION_DELAY_S = 0.5
+"""The seconds for a balancer to read a new key, and check health and load. `recent_writes` covers them."""
 
 
-def find_objection(state: Registrar, question: OfferQuestion, now: float) -> str:
-    """Return why followers of the store may know the replaced locations, and not the new one; empty: no reason."""
+def find_objection(state: RegistrarState, question: OfferQuestion, now: float) -> str:
+    """Return why followers of the store may know the replaced locations but not the new one; empty: no reason."""
     if state.view is None:
         return "has not read the store yet"
     keys = {
         each.location.address: key
-        for key, each in state.stored.items()
+        for key, each in state.stored_locations.items()
         if (each.location.scope, each.location.service_name) == ("", question.service)
     }
     if not any(address in keys for address in question.replaced):
         return ""
     subject = f"{question.service} at {question.address}"
     if question.address not in keys:
-        return f"has not stored {subject}" + ("" if state.trouble is None else f": {state.trouble.reason}")
-    written = state.written.get(keys[question.address])
+        return f"has not stored {subject}" + ("" if state.last_error is None else f": {state.last_error.reason}")
+    written = state.recent_writes.get(keys[question.address])
     # The watch may bring a key before the answer to its write.
-    is_recent = state.is_writing and state.trouble is None if written is None else now < written[1] + FOLLOW_S
+    is_recent = (
+        state.is_writing and state.last_error is None if written is None else now < written[1] + PROPAGATION_DELAY_S
+    )
     return f"has only just stored {subject}" if is_recent else ""

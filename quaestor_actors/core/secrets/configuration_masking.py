@@ -1,7 +1,7 @@
 """Masks values that may be secrets, before a screen or a log shows a configuration.
 
-A name tells most of them, as in the error pages of Django and the logs of Rails. Whatever the name is, a password in an
-address is masked, and so is a long key.
+Most are recognised by their name, as in the error pages of Django and the logs of Rails. Whatever the name is, a
+password in an address is masked, and so is a long key.
 """
 
 from __future__ import annotations
@@ -12,30 +12,30 @@ from typing import Final
 
 MASK: Final = "***"
 NEW_MASK: Final = "*** (new)"
-"""In place of a secret that was not there before a change."""
+"""The mask for a secret that was not there before a change."""
 
-_NAME: Final = re.compile(
+_SECRET_NAME: Final = re.compile(
     r"(?<!by)pass(?!age|eng|ive|ing)|pwd|secret|token|credential|cookie|bearer|signature|auth(?!or(?!iz))"
     r"|(?:salt|dsn|key|(?:api|access|private|signing|encryption)[_-]?keys)(?![a-z])|(?<![a-z])(?:pw|sig)(?![a-z])",
     re.IGNORECASE,
 )
-_HARMLESS: Final = re.compile(
+_HARMLESS_NAME: Final = re.compile(
     r"^-*(?:max|min|num)(?![a-z])|(?:file|path|folder|dir|directory|ttl|size|length|limit|count)s?$", re.IGNORECASE
 )
 """Names such as `--password-file` and `--max-tokens`: their values are no secrets."""
 
 _WORD: Final = re.compile(r"""(?:'[^']*(?:'|$)|"(?:\\.|[^"\\])*(?:"|$)|\\[^\n]|[^\s'"\\])+""", re.DOTALL)
 """A word of a command line, with its quotes."""
-_NAMED: Final = re.compile(r"""(?<![\w.-])(?P<name>[\w.-]++)(?:["'\\]*\s*[=:]\s*|(?P<space>\s+))""")
+_NAME_BEFORE_VALUE: Final = re.compile(r"""(?<![\w.-])(?P<name>[\w.-]++)(?:["'\\]*\s*[=:]\s*|(?P<space>\s+))""")
 """A name before its value: `--name=`, `"name": `, `name: ` or, within quotes, `--name `."""
-_ANNOUNCEMENT: Final = re.compile(r"""^-[\w.-]+$|(?<![\w.-])[\w.-]++(?=["'\\]*[:=]$)""")
+_NAME_BEFORE_NEXT_WORD: Final = re.compile(r"""^-[\w.-]+$|(?<![\w.-])[\w.-]++(?=["'\\]*[:=]$)""")
 """A name whose value is the next word: `--name`, `name:`."""
-_SCHEMES: Final = frozenset({"Basic", "Bearer", "Token"})
-"""In `Authorization: Bearer TOKEN`, the secret is one word further on."""
-_USER: Final = re.compile(r"://(?:[^:/]*:)?|^[^:/]*:(?!//)")
+_AUTHORIZATION_SCHEMES: Final = frozenset({"Basic", "Bearer", "Token"})
+"""The words after which the secret is one word further on, as in `Authorization: Bearer TOKEN`."""
+_PASSWORD_PREFIX: Final = re.compile(r"://(?:[^:/]*:)?|^[^:/]*:(?!//)")
 """The part before the password in `scheme://user:password@host` and `user:password@host`; `scheme://token@host`."""
 
-_KEY: Final = re.compile(
+_LONG_KEY: Final = re.compile(
     r"(?<![\w+/.-])(?=[\w+/-]*\d)(?=[\w+/-]*[A-Z])(?=[\w+/-]*[a-z])[\w+-][\w+/-]{23,}={0,2}(?![\w.-])"
     # Commits and the digests of images have 40 and 64 digits.
     r"|(?<![\w-])(?<!sha256:)(?![0-9a-f]{40}(?!\w))[0-9a-fA-F]{32,}(?![\w-])"
@@ -44,60 +44,63 @@ _KEY: Final = re.compile(
 
 def is_secret(name: str) -> bool:
     """Return whether the value of this name may be a secret."""
-    return _NAME.search(name) is not None and _HARMLESS.search(name) is None
+    return _SECRET_NAME.search(name) is not None and _HARMLESS_NAME.search(name) is None
 
 
-def is_rest_of_key(name: str, value: str) -> bool:
+def is_base64_key_tail(name: str, value: str) -> bool:
     """Return whether a variable looks like the last line of a key in base64, whose padding reads as `=`."""
     return value in {"", "="} and name.isalnum() and not name.isupper() and not name.islower()
 
 
-def masked(text: str) -> str:
-    """Return a text, such as a command line, without the secrets that it may have.
+def mask_secrets(text: str) -> str:
+    """Return a text, such as a command line, with its possible secrets masked.
 
-    All that follows a telling name within a word is hidden, because nobody knows where the secret ends.
+    All that follows the name of a secret within a word is hidden, because nobody knows where the secret ends.
     """
-    return _masked(text, lambda _: MASK)
+    return _replace_secrets(text, lambda _: MASK)
 
 
-def masked_change(before: str, after: str) -> tuple[str, str]:
-    """Return a text before and after a change without secrets, but with another mask for the new ones."""
+def mask_secrets_in_change(before: str, after: str) -> tuple[str, str]:
+    """Mask the secrets in the old and the new version of a text; new secrets get a different mask."""
     known: set[str] = set()
 
     def hide(secret: str) -> str:
         known.add(secret)
         return MASK
 
-    return _masked(before, hide), _masked(after, lambda secret: MASK if secret in known else NEW_MASK)
+    return _replace_secrets(before, hide), _replace_secrets(after, lambda secret: MASK if secret in known else NEW_MASK)
 
 
-def _masked(text: str, hide: Callable[[str], str]) -> str:
-    shown, end, is_value = "", 0, False
+def _replace_secrets(text: str, hide: Callable[[str], str]) -> str:
+    masked_text, end, is_value = "", 0, False
     for found in _WORD.finditer(text):
         word = found[0]
         # An option such as `--no-auth` has no value, and the next option follows. A text may have masks already.
         is_hidden = is_value and not word.startswith(("--", MASK))
-        shown += text[end : found.start()] + (hide(word) if is_hidden else _masked_word(word, hide))
-        end, is_value = found.end(), word in _SCHEMES if is_hidden else _announces_secret(word.strip("'\""))
-    return shown + text[end:]
+        masked_text += text[end : found.start()] + (hide(word) if is_hidden else _mask_word(word, hide))
+        end, is_value = (
+            found.end(),
+            word in _AUTHORIZATION_SCHEMES if is_hidden else _precedes_secret(word.strip("'\"")),
+        )
+    return masked_text + text[end:]
 
 
-def _masked_word(word: str, hide: Callable[[str], str]) -> str:
-    for found in _NAMED.finditer(word):
+def _mask_word(word: str, hide: Callable[[str], str]) -> str:
+    for found in _NAME_BEFORE_VALUE.finditer(word):
         has_value = found["space"] is None or found["name"].startswith("-")
         if has_value and found.end() < len(word) and is_secret(found["name"]):
-            return _without_password(word[: found.end()], hide) + hide(word[found.end() :])
-    return _KEY.sub(lambda key: hide(key[0]), _without_password(word, hide))
+            return _mask_password(word[: found.end()], hide) + hide(word[found.end() :])
+    return _LONG_KEY.sub(lambda key: hide(key[0]), _mask_password(word, hide))
 
 
-def _without_password(word: str, hide: Callable[[str], str]) -> str:
+def _mask_password(word: str, hide: Callable[[str], str]) -> str:
     login, _, host = word.rpartition("@")
-    if (user := _USER.search(login)) is None or user.end() == len(login):
+    if (user := _PASSWORD_PREFIX.search(login)) is None or user.end() == len(login):
         return word
     return f"{login[: user.end()]}{hide(login[user.end() :])}@{host}"
 
 
-def _announces_secret(word: str) -> bool:
+def _precedes_secret(word: str) -> bool:
     """Return whether the next word is a secret, as after `--password` and `Authorization:`."""
-    found = _ANNOUNCEMENT.search(word)
+    found = _NAME_BEFORE_NEXT_WORD.search(word)
     return found is not None and is_secret(found[0])

@@ -14,13 +14,13 @@ from typing import Final
 Span = tuple[int, int]
 """The start and the end of a part of a text."""
 
-_MOST_STEPS: Final = 5
-"""Enough for a URL in a Python value in JSON in JSON, and for the spaces that remain."""
+_MAX_DECODING_STEPS: Final = 5
+"""The maximum number of decoding steps: enough for a URL in Python in JSON in JSON, and the spaces that remain."""
 
-_SPACES: Final = bytes.maketrans(bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33)
-"""Forms write a space as `+`, and a line that was cleaned for a screen has spaces for its control characters."""
+_SPACE_TRANSLATION: Final = bytes.maketrans(bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33)
+"""Maps `+` and control characters to spaces, as web forms and lines that were cleaned for a screen have them."""
 
-_ESCAPE: Final = re.compile(
+_ESCAPE_PATTERN: Final = re.compile(
     rb"(?=[\\%&'\" \x1b])(?:"
     rb"\\u(?P<pair>[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2})"
     rb"|\\(?:u(?=[0-9a-fA-F]{4})|U00(?=(?:0[0-9a-fA-F]|10)[0-9a-fA-F]{4}))(?P<point>(?<=u).{4}|.{6})"
@@ -34,7 +34,7 @@ _ESCAPE: Final = re.compile(
 )
 
 
-def encode(text: str) -> bytes:
+def encode_utf8(text: str) -> bytes:
     """Return a text in UTF-8, with the bytes that were not UTF-8 as they were."""
     try:
         return text.encode(errors="surrogateescape")
@@ -45,41 +45,43 @@ def encode(text: str) -> bytes:
 
 def decode_in_steps(text: bytes) -> list[bytes]:
     """Return a text after each step of decoding. The first has the length of the text, and all its escapes."""
-    steps = [text.translate(_SPACES)]
-    while len(steps) <= _MOST_STEPS and (decoded := _ESCAPE.sub(_decode, steps[-1])) != steps[-1]:
-        steps.append(decoded.translate(_SPACES))
+    steps = [text.translate(_SPACE_TRANSLATION)]
+    while (
+        len(steps) <= _MAX_DECODING_STEPS and (decoded := _ESCAPE_PATTERN.sub(_decode_escape, steps[-1])) != steps[-1]
+    ):
+        steps.append(decoded.translate(_SPACE_TRANSLATION))
     return steps
 
 
-def locate(spans: Iterable[Span], before: bytes) -> list[Span]:
+def locate_before_decoding(spans: Iterable[Span], before: bytes) -> list[Span]:
     """Return where parts of a decoded text were one step before."""
     starts, escapes, shift = [0], [(0, 0, 0)], 0
-    for found in _ESCAPE.finditer(before):
+    for found in _ESCAPE_PATTERN.finditer(before):
         starts.append(found.start() - shift)
-        shift += len(found[0]) - len(_decode(found))
+        shift += len(found[0]) - len(_decode_escape(found))
         escapes.append((found.start(), found.end(), shift))
 
-    def origin(at: int) -> Span:
+    def find_original_span(at: int) -> Span:
         start, end, moved = escapes[bisect_right(starts, at) - 1]
         return (start, end) if at + moved < end else (at + moved, at + moved + 1)
 
-    return [(origin(start)[0], origin(end - 1)[1]) for start, end in spans]
+    return [(find_original_span(start)[0], find_original_span(end - 1)[1]) for start, end in spans]
 
 
-def _decode(found: re.Match[bytes]) -> bytes:
+def _decode_escape(found: re.Match[bytes]) -> bytes:
     kind = found.lastgroup or ""
     text = found[kind]
     match kind:
         case "pair":
             decoded = bytes.fromhex(text.replace(b"\\u", b"").decode()).decode("utf-16-be").encode()
         case "point":
-            decoded = encode(chr(int(text, 16)))
+            decoded = encode_utf8(chr(int(text, 16)))
         case "byte" | "octal":
             decoded = bytes([int(text, 16 if kind == "byte" else 8)])
         case "entity":
             import html  # noqa: PLC0415 - its table is large, and few logs need it
 
-            decoded = encode(html.unescape(text.decode()))
+            decoded = encode_utf8(html.unescape(text.decode()))
         case "quote" | "sign":
             decoded = text[:1]
         case _:

@@ -7,22 +7,24 @@ from typing import Final
 
 from quaestor_actors.core.secrets.masking import Masker
 
-_CUT: Final = "…".encode()
-"""Beside this sign, a masker also finds the part of a secret."""
+_ELLIPSIS: Final = "…".encode()
+"""The sign of a cut. Next to it, a masker also finds a part of a secret."""
 
 
-def mask_lines(masker: Masker, lines: Sequence[bytes], *, may_lack_start: bool, may_lack_end: bool) -> list[bytes]:
+def mask_lines(
+    masker: Masker, lines: Sequence[bytes], *, may_be_cut_at_start: bool, may_be_cut_at_end: bool
+) -> list[bytes]:
     """Return consecutive lines with `***` in place of each secret.
 
     Args:
         masker: has the secrets.
         lines: without their line ends.
-        may_lack_start: the first one may begin within a secret.
-        may_lack_end: the last one may end within a secret.
+        may_be_cut_at_start: the first one may begin within a secret.
+        may_be_cut_at_end: the last one may end within a secret.
     """
-    shown = []
+    masked = []
     for number, line in enumerate(lines, start=1):
-        start = _CUT if may_lack_start and number == 1 else b""
-        end = _CUT if may_lack_end and number == len(lines) else b""
-        shown.append(masker.mask_bytes(start + line + end).removeprefix(start).removesuffix(end))
-    return shown
+        start = _ELLIPSIS if may_be_cut_at_start and number == 1 else b""
+        end = _ELLIPSIS if may_be_cut_at_end and number == len(lines) else b""
+        masked.append(masker.mask_bytes(start + line + end).removeprefix(start).removesuffix(end))
+    return masked

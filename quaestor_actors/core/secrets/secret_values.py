@@ -15,30 +15,33 @@ from urllib.parse import unquote
 
 from quaestor_actors.core.secrets.configuration_masking import is_secret
 
-SHORTEST: Final = 6
-"""A shorter value is a secret only under a telling name, and is masked only as a whole word."""
-SHORTEST_PASSWORD: Final = 3
-"""Masks over still shorter values would make a line unreadable."""
+MIN_SECRET_LENGTH: Final = 6
+"""The length below which a value is a secret only if its name suggests one.
 
-_TELLING: Final = re.compile(
+Such a short value is masked only as a whole word.
+"""
+MIN_PASSWORD_LENGTH: Final = 3
+"""The length of the shortest value that is masked. Masking shorter ones would make a line unreadable."""
+
+_EXTRA_SECRET_NAME: Final = re.compile(
     r"hook|private|mnemonic|licen[cs]e|(?<![a-z])(?:pin|t?otp|seed|psk|keys)(?![a-z])", re.IGNORECASE
 )
-"""Further names that tell a secret. A configuration's keys have other meanings for these words."""
-_DESCRIBING: Final = re.compile(
+"""More variable names that suggest a secret. In configuration keys, these words have other meanings."""
+_SETTING_NAME: Final = re.compile(
     r"(?:^|[_.-]|^PG)(?:env|environment|stage|mode|profiles?|active|level|format|host|hostname|hosts|domain|server|addr"
     r"|address|region|zone|tz|timezone|lang|locale|user|username|name|db|database|schema|bucket|queue|version|driver"
     r"|adapter|engine|backend|module|file|path|dir|directory|home|root)$",
     re.IGNORECASE,
 )
 """Names of settings. Ordinary words are harmless as their values."""
-_QUALITY: Final = re.compile(
+_SETTING_SUFFIX: Final = re.compile(
     r"[_.-](?:mode|type|class|method|algorithm|provider|realm|prefix|header|connection|disk|timeout|interval|lifetime"
     r"|expiry|expiration|ms|seconds|minutes|hours|days|bytes)$",
     re.IGNORECASE,
 )
-"""Names of settings whatever stands before them, as `AUTH_MODE`. Words and numbers are harmless as their values."""
-_SWITCH: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
-_COMMON: Final = re.compile(
+"""The suffixes that make any name a setting, as in `AUTH_MODE`. Words and numbers are harmless values then."""
+_BOOLEAN_VALUE: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
+_COMMON_VALUE: Final = re.compile(
     r"production|development|staging|testing|preview|sandbox|release|default|standard|require[d]?|prefer|always"
     r"|verbose|notice|warning|critical|information|console|stdout|stderr|postgres(?:ql)?|sqlite3?|[a-z]{2}_[a-z]{2}"
     r"|(?:c|[a-z]{2}_[a-z]{2})\.utf-?8|(?:africa|america|asia|australia|europe|pacific|etc)/[a-z_]+"
@@ -49,21 +52,21 @@ _WORD: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-
 _WORDS: Final = re.compile(rf"[./~]*+{_WORD}(?:[-_.,:/ ]++{_WORD})*+/?")
 _PATH: Final = re.compile(r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$")
 _LOWER_CASE_PATH: Final = re.compile(r"(?:/[._-]*+[a-z0-9]{1,11}+(?:[._-]++[a-z0-9]{1,11}+)*+[._-]*+){2,}+/?")
-"""Its names need not be words, as those of temporary directories. They are too short for tokens."""
+"""A path whose parts are too short to be tokens. They need not be words, as in temporary directories."""
 _ADDRESS: Final = re.compile(
     r"(?:jdbc:)?(?P<scheme>[a-z][a-z0-9+]*+)://(?P<host>[a-z0-9_.,:\[\]-]*+)(?P<path>/[^?#@]*+)?", re.ASCII
 )
 _USUAL_ROUTE: Final = re.compile(r"(?:/(?:api|v\d+|graphql|health|metrics))*/?")
 
 _LOGIN: Final = re.compile(r"(?:://|^)(?P<user>[^\s:/]*+):(?!//)(?P<password>\S+)@|://(?P<token>[^\s:/@]++)@")
-_PAIR: Final = re.compile(r"[^\s:/]++:(?!//)(?!\d{1,5}$)(?P<password>\S++)")
+_USER_AND_PASSWORD: Final = re.compile(r"[^\s:/]++:(?!//)(?!\d{1,5}$)(?P<password>\S++)")
 _URL: Final = re.compile(r"://(?:[^\s/]*@)?[^\s/?#]*+")
 _ROUTE: Final = re.compile(r"https?://[^\s/?#]*+(?P<route>(?P<path>[^\s?#]*+)\S*+)")
 _ASSIGNMENT: Final = re.compile(r"(?<![\w.-])(?P<name>[\w.-]++)\s*+(?:=|:\s)\s*+")
 _VALUE: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{((?:[^}]|\}\})*+)\}|([^\s;&]++)""")
 _OPTION: Final = re.compile(r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)")
-_IN_PIECE: Final = r"""[^\s,;:&=/?#@"'()]"""
-_PIECE: Final = re.compile(rf"(?<!{_IN_PIECE})(?![A-Za-z]++=[^\s=,;&]){_IN_PIECE}{{8,}}")
+_LONG_WORD_CHARACTER: Final = r"""[^\s,;:&=/?#@"'()]"""
+_LONG_WORD: Final = re.compile(rf"(?<!{_LONG_WORD_CHARACTER})(?![A-Za-z]++=[^\s=,;&]){_LONG_WORD_CHARACTER}{{8,}}")
 """A long word that is not the name of a setting, as `AccountName` in a connection string is."""
 
 
@@ -74,9 +77,9 @@ def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
 
 def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence[str] = ()) -> frozenset[str]:
     """Return the evident secrets among settings that are not meant to be secret, such as a whole environment."""
-    found = set(_find_named(" ".join(arguments)))
+    found = set(_find_named_secrets(" ".join(arguments)))
     for name, value in (*variables, *(("", argument) for argument in arguments)):
-        if _tells_secret(name) and name not in {"PWD", "OLDPWD"}:
+        if _is_secret_name(name) and name not in {"PWD", "OLDPWD"}:
             found.add(value)
         elif "@" in value:
             found.update(_find_passwords(value))
@@ -85,30 +88,34 @@ def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence
 
 def split_secret(secret: str) -> set[str]:
     """Return a secret and those of its parts that a program may print alone, such as the password of a URL."""
-    parts = {secret, secret.strip(), *_find_parts(secret.strip())}
-    for value in _find_in_json(secret):
-        parts |= {value, *_find_parts(value)}
+    parts = {secret, secret.strip(), *_find_secret_parts(secret.strip())}
+    for value in _find_secrets_in_json(secret):
+        parts |= {value, *_find_secret_parts(value)}
     parts |= {unquote(part, errors="surrogateescape") for part in parts}
-    return {part for part in parts if len(part.strip()) >= SHORTEST_PASSWORD and not _SWITCH.fullmatch(part)}
+    return {part for part in parts if len(part.strip()) >= MIN_PASSWORD_LENGTH and not _BOOLEAN_VALUE.fullmatch(part)}
 
 
-def _tells_secret(name: str) -> bool:
-    return is_secret(name) or _TELLING.search(name) is not None
+def _is_secret_name(name: str) -> bool:
+    return is_secret(name) or _EXTRA_SECRET_NAME.search(name) is not None
 
 
 def _is_harmless(name: str, value: str) -> bool:
-    if len(value) < SHORTEST_PASSWORD or _SWITCH.fullmatch(value):
+    if len(value) < MIN_PASSWORD_LENGTH or _BOOLEAN_VALUE.fullmatch(value):
         return True
-    if _QUALITY.search(name) and (value.isdecimal() or _WORDS.fullmatch(value)) and not _PAIR.fullmatch(value):
+    if (
+        _SETTING_SUFFIX.search(name)
+        and (value.isdecimal() or _WORDS.fullmatch(value))
+        and not _USER_AND_PASSWORD.fullmatch(value)
+    ):
         return True
-    if _tells_secret(name):
+    if _is_secret_name(name):
         return False
-    if len(value) < SHORTEST or _COMMON.fullmatch(value) or _LOWER_CASE_PATH.fullmatch(value):
+    if len(value) < MIN_SECRET_LENGTH or _COMMON_VALUE.fullmatch(value) or _LOWER_CASE_PATH.fullmatch(value):
         return True
     if all(addresses := [_ADDRESS.fullmatch(each) for each in re.split(r", ?(?=[a-z]++://)", value)]):
         return all(_is_plain_address(each) for each in addresses if each)
-    is_setting = _DESCRIBING.search(name) or _PATH.match(value)
-    return bool(is_setting and _WORDS.fullmatch(value) and not _PAIR.fullmatch(value))
+    is_setting = _SETTING_NAME.search(name) or _PATH.match(value)
+    return bool(is_setting and _WORDS.fullmatch(value) and not _USER_AND_PASSWORD.fullmatch(value))
 
 
 def _is_plain_address(address: re.Match[str]) -> bool:
@@ -118,18 +125,20 @@ def _is_plain_address(address: re.Match[str]) -> bool:
     return bool((not host or _WORDS.fullmatch(host)) and (not path or usual.fullmatch(path)))
 
 
-def _find_parts(secret: str) -> Iterator[str]:
+def _find_secret_parts(secret: str) -> Iterator[str]:
     lines = [line.strip() for line in secret.splitlines()]
-    yield from (line for line in lines if len(line) >= SHORTEST)
+    yield from (line for line in lines if len(line) >= MIN_SECRET_LENGTH)
     for line in lines:
         yield from _find_passwords(line)
-        yield from _find_named(line)
+        yield from _find_named_secrets(line)
         for found in _ROUTE.finditer(line):
             last = found["path"].rstrip("/").rpartition("/")[2]
             routes = (found["route"], found["path"], last) if not _USUAL_ROUTE.fullmatch(found["path"]) else ()
-            yield from (each for each in routes if len(each) >= 2 * SHORTEST)
+            yield from (each for each in routes if len(each) >= 2 * MIN_SECRET_LENGTH)
         # Tokens in a list, a path or a query. A host is no secret, and errors about it must stay readable.
-        yield from (piece for piece in _PIECE.findall(_URL.sub(" ", line)) if not _WORDS.fullmatch(piece.strip("-")))
+        yield from (
+            piece for piece in _LONG_WORD.findall(_URL.sub(" ", line)) if not _WORDS.fullmatch(piece.strip("-"))
+        )
 
 
 def _find_passwords(line: str) -> Iterator[str]:
@@ -144,36 +153,38 @@ def _find_passwords(line: str) -> Iterator[str]:
             yield from select_secrets([("user", found["user"])])
             # A library that finds the end of the host too early takes the password's beginning for a port.
             yield re.split(r"[/?#]", found["password"])[0]
-    if "@" not in line and (pair := _PAIR.fullmatch(line)) is not None:
+    if "@" not in line and (pair := _USER_AND_PASSWORD.fullmatch(line)) is not None:
         yield pair["password"]
 
 
-def _find_named(line: str) -> Iterator[str]:
-    """Yield the values after telling names, as in a query, a connection string, options or a header."""
+def _find_named_secrets(line: str) -> Iterator[str]:
+    """Yield the values of names that suggest a secret, in a query, a connection string, options or a header."""
     at = 0
     while (found := _ASSIGNMENT.search(line, at)) is not None:
         at = found.end()
-        if _tells_secret(found["name"]) and (written := _VALUE.match(line, at)) is not None:
+        if _is_secret_name(found["name"]) and (written := _VALUE.match(line, at)) is not None:
             at, value = written.end(), written[written.lastindex or 0]
             yield from (value, value.partition(",")[0], value.replace("}}", "}"))
     for setting in line.split(";") if ";" in line else ():
         name, _, value = setting.partition("=")
-        if _tells_secret(name):
+        if _is_secret_name(name):
             yield value.strip()
     for found in _OPTION.finditer(line):
         if found["name"] == "Basic":
             yield found["value"]
             with suppress(ValueError):
                 yield binascii.a2b_base64(found["value"]).decode().partition(":")[2]
-        elif _tells_secret(found["name"]):
+        elif _is_secret_name(found["name"]):
             yield found["value"]
 
 
-def _find_in_json(secret: str) -> frozenset[str]:
+def _find_secrets_in_json(secret: str) -> frozenset[str]:
     """Return the secrets in a document, such as the key of a service account."""
     fields: list[tuple[str, object]] = []
     if secret.lstrip().startswith(("{", "[")):
         with suppress(ValueError, RecursionError):
             json.loads(secret, object_pairs_hook=fields.extend)
     texts = [(name, value) for name, value in fields if isinstance(value, str)]
-    return select_secrets((name, value) for name, value in texts if _tells_secret(name) or not _WORDS.fullmatch(value))
+    return select_secrets(
+        (name, value) for name, value in texts if _is_secret_name(name) or not _WORDS.fullmatch(value)
+    )

@@ -1,1 +1,1 @@
-"""Decisions of the root and of supervisors: the actors under them, and the agents of a cluster among each other."""
+"""The decision logic of the root and the supervisors: their child actors, and relations between agents."""

@@ -1,10 +1,10 @@
 """The actors under one supervisor: which of them exist, how they are restarted, and the order in which they stop.
 
 The strategy is one_for_one. The supervisor restarts an actor that ended, at once the first time and after growing
-pauses when it keeps ending. So a cause that passes, such as a port that is taken for a while, does not end the tree. If
+delays when it keeps ending. So a cause that passes, such as a port that is taken for a while, does not end the tree. If
 more actors end within the period than the intensity allows, the supervisor gives up, as in OTP: it terminates, and its
 own supervisor decides. An actor with a restart rule of its own does not count there: it may be done or given up while
-the other actors go on.
+the other actors keep running.
 
 The supervisor creates only a few processes at a time, so that each actor has its full deadline, however many there are.
 It kills an actor that misses its deadline only if the actor's process hangs: see `core.tree.hang_detection`.
@@ -27,23 +27,23 @@ from quaestor_actors.core.tree import hang_detection
 from quaestor_actors.core.tree.hang_detection import MissedDeadline, ProcessActivity
 
 READY_DEADLINE_S = 10.0
-"""An actor that has not reported Ready by then, and hangs, is killed and replaced."""
+"""The seconds in which an actor must report Ready. If it has not, and hangs, it is killed and replaced."""
 
 START_SLOT_S = 5.0
-"""An actor that has not answered by then no longer delays the creation of others."""
+"""The seconds after which an actor that has not answered no longer delays the creation of others."""
 
 EXIT_DEADLINE_S = 1.0
-"""An actor that reported its crash or its stop, and still exists after this time, is killed."""
+"""The seconds after which an actor that reported its crash or its stop, but still exists, is killed."""
 
-ASK_EVERY_S = 5.0
-"""How often the supervisor asks an actor on which others depend whether it works."""
+PING_INTERVAL_S = 5.0
+"""The seconds between two pings of an actor on which others depend."""
 
 ANSWER_DEADLINE_S = 5.0
-"""An actor that has not answered by then, and hangs, is killed and replaced."""
+"""The seconds in which an actor must answer a ping. If it has not, and hangs, it is killed and replaced."""
 
-MOVED = "moved to another process"
+MOVED_REASON = "moved to another process"
 
-LOST_PROCESS = "the process that carried it ended; restarted"
+CARRIER_ENDED_REASON = "the process that carried it ended; restarted"
 """The reason of an actor that was created again only because its carrier has ended."""
 
 
@@ -58,16 +58,16 @@ class ActorState(StrEnum):
     STOPPING = "stopping"
     STOPPED = "stopped"
     DONE = "done"
-    """It has ended by itself, and is not restarted."""
+    """The actor has ended by itself, and is not restarted."""
     FAILED = "failed"
-    """The supervisor gave it up."""
+    """The supervisor has given the actor up."""
 
 
-AT_REST = frozenset({ActorState.STOPPED, ActorState.DONE, ActorState.FAILED})
+FINAL_ACTOR_STATES = frozenset({ActorState.STOPPED, ActorState.DONE, ActorState.FAILED})
 """States that an actor does not leave by itself."""
 
-ABSENT = frozenset({ActorState.PENDING, ActorState.BACKING_OFF}) | AT_REST
-"""States without a process. News of an actor in one of them is late: its end is known already."""
+STATES_WITHOUT_PROCESS = frozenset({ActorState.PENDING, ActorState.BACKING_OFF}) | FINAL_ACTOR_STATES
+"""The states without a process. A message about an actor in one of them is late: its end is known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +76,7 @@ class RestartRule:
 
     restart: RestartType = RestartType.PERMANENT
     intensity: Intensity | None = None
-    """After more restarts than this the actor is given up; None: there is no limit."""
+    """The restart limit, above which the actor is given up; None: there is no limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,78 +85,78 @@ class ChildSpec:
 
     name: str
     stop_rank: int
-    """Actors of a lower rank stop first; those of the next rank are asked when all of them have stopped."""
+    """The actor's place in the stop order. A rank is asked to stop when all lower ranks have stopped."""
     stop_deadline_s: float
-    stop_tries: int = 1
-    """How many incarnations are asked to stop, one after the other, if each ends before its processes have stopped."""
-    members: int = 0
-    """How many processes the actor keeps. The more there are, the longer it may take to start and stop them."""
+    max_stop_attempts: int = 1
+    """The most incarnations that are asked to stop in a row, if each ends before its processes have stopped."""
+    member_count: int = 0
+    """The number of processes that the actor supervises. More of them may take longer to start and stop."""
     restart_rule: RestartRule | None = None
-    """None: the actor is always restarted, and each restart counts in the supervisor's intensity."""
+    """The actor's own restart rule; None: it is always restarted, which counts in the supervisor's intensity."""
     carrier: str = ""
     """The actor in whose process this one runs; empty: it has a process of its own."""
-    is_asked: bool = False
-    """The supervisor asks the actor now and then whether it works, because nothing else would show that it hangs."""
+    needs_pings: bool = False
+    """Whether the supervisor pings the actor regularly, because nothing else would show that it hangs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Child:
+class ChildActor:
     """The state of one actor. Times are seconds of the caller's monotonic clock."""
 
     spec: ChildSpec
     state: ActorState = ActorState.PENDING
     creation_reason: str = ""
-    """Why the actor is to be created. Set only while a pending actor waits for its turn."""
+    """The reason why the actor is to be created. Set only while a pending actor waits for a start slot."""
     incarnation: int = 0
     carrier: str = ""
     """The actor in whose process this incarnation runs. After a change of the specification, the next one may move."""
     pid: int | None = None
     since: float = 0.0
     created_at: float | None = None
-    """None once the actor has given its first answer."""
+    """The time at which the actor was created; None once it has given its first answer."""
     missed_deadline: MissedDeadline | None = None
-    """What its process has done since its deadline passed."""
+    """The observations of the actor's process since its deadline passed."""
     reason: str = "not started yet"
     deadline: float | None = None
-    failures: int = 0
-    """Ends in a row without a stable time between them."""
+    consecutive_failures: int = 0
+    """The number of times that the actor has ended in a row, without a stable time in between."""
     unconfirmed_stops: int = 0
-    """How many incarnations were asked to stop and have not reported Stopped."""
-    removed: bool = False
-    """The actor is no longer configured: it is not restarted after its end."""
-    replacing: bool = False
-    """The actor was asked to end, and the next incarnation follows at once."""
-    finished: bool = False
-    """The actor has reported, without a request to stop, that its work is done. Its end follows."""
-    restarts: tuple[float, ...] = ()
-    """Its recent restarts, if it has an intensity of its own."""
+    """The number of incarnations that were asked to stop and have not reported Stopped."""
+    is_removed: bool = False
+    """Whether the actor is no longer configured, and so is not restarted after its end."""
+    is_being_replaced: bool = False
+    """Whether the actor was asked to end, and its next incarnation follows at once."""
+    has_finished: bool = False
+    """Whether the actor has reported, without a request to stop, that its work is done. Its end follows."""
+    restart_times: tuple[float, ...] = ()
+    """The times of the actor's recent restarts, if it has an intensity of its own."""
     owes_answer: bool = False
-    """It was asked whether it works."""
-    asked_at: float = 0.0
+    """Whether the actor was pinged and has not answered yet."""
+    pinged_at: float = 0.0
     answered_at: float = 0.0
-    """When it last reported Ready, or answered."""
+    """The time at which the actor last reported Ready, or answered a ping."""
     is_killed: bool = False
-    """It has missed a deadline, and was killed."""
+    """Whether the actor has missed a deadline, and was killed."""
 
     @property
     def has_lost_process(self) -> bool:
-        """Whether it was created again, or waits for that, only because its carrier has ended."""
-        return LOST_PROCESS in {self.reason, self.creation_reason}
+        """Whether the actor was created again, or waits for that, only because its carrier has ended."""
+        return CARRIER_ENDED_REASON in {self.reason, self.creation_reason}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SupervisorState:
     """All actors of a supervisor by name, and their recent restarts."""
 
-    children: Mapping[str, Child]
+    children: Mapping[str, ChildActor]
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=10, period_s=10.0))
     backoff: Backoff = field(default_factory=lambda: Backoff(initial_s=0.2, cap_s=5.0))
     start_slots: int = 8
-    """How many processes may start at the same time. The next one is created when one of their actors has answered."""
-    restarts: tuple[float, ...] = ()
-    stopping: bool = False
-    forced: bool = False
-    given_up: bool = False
+    """The most processes that may start at once. The next is created when one of their actors has answered."""
+    restart_times: tuple[float, ...] = ()
+    is_stopping: bool = False
+    is_stop_forced: bool = False
+    has_given_up: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +166,7 @@ class StartChildren:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildReady:
-    """An actor works."""
+    """An actor reports that it is ready."""
 
     name: str
     incarnation: int
@@ -192,15 +192,15 @@ class ChildStopped:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildAnswered:
-    """An actor answers that it works."""
+    """An actor has answered a ping."""
 
     name: str
     incarnation: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AnswerWanted:
-    """Ask an actor now whether it works, before the regular time."""
+class PingRequested:
+    """A request to ping an actor now, before the regular time."""
 
     name: str
 
@@ -218,8 +218,8 @@ class StopChildren:
     """Stop every actor, in order. With `force` their members get no time to end by themselves."""
 
     force: bool = False
-    with_leftovers: frozenset[str] = frozenset()
-    """Actors whose predecessors, under an earlier supervisor, may have left processes.
+    actors_with_leftovers: frozenset[str] = frozenset()
+    """The actors whose predecessors, under an earlier supervisor, may have left processes.
 
     They stop these processes, and are created for it if necessary.
     """
@@ -245,9 +245,9 @@ class ActorDeadlinePassed:
     """The deadline of some actor may have passed."""
 
     activities: Mapping[str, ProcessActivity] = field(default_factory=lambda: MappingProxyType({}))
-    """What the processes of the `overdue` actors do. An overdue actor that is missing here is killed."""
+    """The activity of the overdue actors' processes. An overdue actor that is missing here is killed."""
     supervisor_awake_s: float = 0.0
-    """How long the supervisor's own process has had something to do since its start."""
+    """The seconds for which the supervisor's own process has run or waited for a CPU since its start."""
 
 
 Event = (
@@ -256,7 +256,7 @@ Event = (
     | ChildCrashed
     | ChildStopped
     | ChildAnswered
-    | AnswerWanted
+    | PingRequested
     | ChildEnded
     | StopChildren
     | ChildrenReconfigured
@@ -279,12 +279,12 @@ class StopChild:
 
     name: str
     force: bool = False
-    removed: bool = False
-    """The actor will not be started again: it also ends the processes that would outlive the cluster."""
+    is_removed: bool = False
+    """Whether the actor will not be started again; it then also ends processes that would outlive the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AskChild:
+class PingChild:
     """Ask an actor whether it works."""
 
     name: str
@@ -300,7 +300,7 @@ class KillChild:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AbandonChild:
-    """Take a killed actor for ended. It never runs again, but the kernel keeps it while it waits for a file system."""
+    """Treat a killed actor as ended. It never runs again, but stays while it waits for a file system."""
 
     name: str
     incarnation: int
@@ -308,7 +308,7 @@ class AbandonChild:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GiveUp:
-    """End the supervisor, which cannot keep its actors running. Its own supervisor or guardian decides."""
+    """End the supervisor, which cannot keep its actors running. Its own supervisor or the launcher decides."""
 
     reason: str
 
@@ -318,56 +318,59 @@ class ReportAllStopped:
     """Report that every actor has stopped."""
 
 
-Effect = CreateChild | StopChild | AskChild | KillChild | AbandonChild | GiveUp | ReportAllStopped
-Step = tuple[SupervisorState, tuple[Effect, ...]]
+Effect = CreateChild | StopChild | PingChild | KillChild | AbandonChild | GiveUp | ReportAllStopped
+SupervisorStep = tuple[SupervisorState, tuple[Effect, ...]]
 
 
-def create(
-    specs: Iterable[ChildSpec], intensity: Intensity | None = None, *, former: Iterable[ChildSpec] = ()
+def create_supervisor_state(
+    specs: Iterable[ChildSpec], intensity: Intensity | None = None, *, removed_specs: Iterable[ChildSpec] = ()
 ) -> SupervisorState:
     """Return the state of a supervisor that has not created any actor yet.
 
     Args:
         specs: the configured actors.
         intensity: how often they may end.
-        former: actors that are no longer configured. They are created to stop the processes of their predecessors.
+        removed_specs: actors that are no longer configured. They are created to stop the processes of their
+            predecessors.
     """
-    children = {spec.name: Child(spec=spec, removed=True, reason="no longer configured") for spec in former}
-    children |= {spec.name: Child(spec=spec) for spec in specs}
+    children = {
+        spec.name: ChildActor(spec=spec, is_removed=True, reason="no longer configured") for spec in removed_specs
+    }
+    children |= {spec.name: ChildActor(spec=spec) for spec in specs}
     state = SupervisorState(children=MappingProxyType(children))
     return state if intensity is None else replace(state, intensity=intensity)
 
 
-def decide(state: SupervisorState, event: Event, now: float) -> Step:
+def decide(state: SupervisorState, event: Event, now: float) -> SupervisorStep:
     """Return the state after the event, and the effects in their order."""
-    state, effects = _decide(state, event, now)
-    state, created = _create_waiting(state, now)
+    state, effects = _handle_event(state, event, now)
+    state, created = _create_waiting_children(state, now)
     return state, (*effects, *created)
 
 
-def _decide(state: SupervisorState, event: Event, now: float) -> Step:  # noqa: C901, PLR0911 - a table
+def _handle_event(state: SupervisorState, event: Event, now: float) -> SupervisorStep:  # noqa: C901, PLR0911 - a table
     match event:
         case StartChildren():
             pending = [c for c in state.children.values() if c.state is ActorState.PENDING]
-            return _updated(
+            return _with_children(
                 state, *(replace(child, creation_reason="started with the cluster") for child in pending)
             ), ()
         case ChildReady():
-            return _ready(state, event, now), ()
+            return _on_child_ready(state, event, now), ()
         case ChildCrashed():
-            return _crashed(state, event, now), ()
+            return _on_child_crashed(state, event, now), ()
         case ChildStopped():
-            return _stopped(state, event, now), ()
+            return _on_child_stopped(state, event, now), ()
         case ChildAnswered():
-            return _answered(state, event, now), ()
-        case AnswerWanted():
-            return _ask(state, state.children[event.name], now)
+            return _on_child_answered(state, event, now), ()
+        case PingRequested():
+            return _ping_child(state, state.children[event.name], now)
         case ChildEnded():
-            return _ended(state, event, now)
+            return _on_child_ended(state, event, now)
         case StopChildren():
-            return _stop(state, event, now)
+            return _stop_children(state, event, now)
         case ChildrenReconfigured():
-            return _reconfigured(state, event, now)
+            return _on_children_reconfigured(state, event, now)
         case ReplaceChild():
             return _replace_child(state, event, now)
         case ActorDeadlinePassed():
@@ -376,80 +379,82 @@ def _decide(state: SupervisorState, event: Event, now: float) -> Step:  # noqa: 
             assert_never(event)
 
 
-def next_deadline(state: SupervisorState) -> float | None:
+def compute_next_deadline(state: SupervisorState) -> float | None:
     """Return when `ActorDeadlinePassed` is due; None if no actor has a deadline."""
     times = [child.deadline for child in state.children.values() if child.deadline is not None]
-    if any(not child.spec.carrier for child in _awaiting_creation(state)):
+    if any(not child.spec.carrier for child in _list_awaiting_creation(state)):
         # A slot is free as soon as fewer than `start_slots` actors are starting, so the newest of them count.
-        times += sorted(_start_slot_ends(state), reverse=True)[state.start_slots - 1 : state.start_slots]
+        times += sorted(_list_start_slot_expiries(state), reverse=True)[state.start_slots - 1 : state.start_slots]
     return min(times, default=None)
 
 
-def overdue(state: SupervisorState, now: float) -> list[str]:
+def list_overdue_children(state: SupervisorState, now: float) -> list[str]:
     """Return the actors that will be killed, or abandoned, unless their processes are working."""
     late = (child for child in state.children.values() if _is_overdue(child, now))
     return [child.spec.name for child in late if _may_be_slow(child) or child.is_killed]
 
 
-def _may_be_slow(child: Child) -> bool:
+def _may_be_slow(child: ChildActor) -> bool:
     """Return whether an actor gets more time while its process works. An actor that is to end anyway does not."""
-    is_starting = child.state is ActorState.STARTING and not child.replacing and not child.finished
+    is_starting = child.state is ActorState.STARTING and not child.is_being_replaced and not child.has_finished
     return is_starting or child.owes_answer or child.state is ActorState.STOPPING
 
 
-def _is_overdue(child: Child, now: float) -> bool:
+def _is_overdue(child: ChildActor, now: float) -> bool:
     return child.deadline is not None and child.deadline <= now
 
 
-def _updated(state: SupervisorState, *changed: Child) -> SupervisorState:
+def _with_children(state: SupervisorState, *changed: ChildActor) -> SupervisorState:
     children = dict(state.children)
     children.update({child.spec.name: child for child in changed})
     return replace(state, children=MappingProxyType(children))
 
 
-def _start_slot_ends(state: SupervisorState) -> list[float]:
-    """Return, for each actor that has not answered yet, until when it takes a start slot."""
-    present = (child for child in state.children.values() if child.state not in ABSENT and not child.carrier)
-    return [child.created_at + START_SLOT_S for child in present if child.created_at is not None]
+def _list_start_slot_expiries(state: SupervisorState) -> list[float]:
+    """Return, for each actor that has not answered yet, the time until which it occupies a start slot."""
+    live_children = (
+        child for child in state.children.values() if child.state not in STATES_WITHOUT_PROCESS and not child.carrier
+    )
+    return [child.created_at + START_SLOT_S for child in live_children if child.created_at is not None]
 
 
-def _awaiting_creation(state: SupervisorState) -> list[Child]:
+def _list_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
     """Return the actors that wait for their creation.
 
     While the supervisor stops, these are only the actors of the rank that stops now, and the carriers that they need.
     """
     waiting = [child for child in state.children.values() if child.creation_reason]
-    if not waiting or state.given_up:
+    if not waiting or state.has_given_up:
         return []
-    if not state.stopping:
+    if not state.is_stopping:
         return waiting
-    rank = min(child.spec.stop_rank for child in state.children.values() if child.state not in AT_REST)
+    rank = min(child.spec.stop_rank for child in state.children.values() if child.state not in FINAL_ACTOR_STATES)
     due = [child for child in waiting if child.spec.stop_rank == rank]
     carriers = {child.spec.carrier for child in due}
     return [child for child in waiting if child.spec.stop_rank == rank or child.spec.name in carriers]
 
 
-def _create_waiting(state: SupervisorState, now: float) -> Step:
+def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorStep:
     """Create waiting actors, as far as there are free start slots, or carriers for them."""
-    waiting = _awaiting_creation(state)
+    waiting = _list_awaiting_creation(state)
     if not waiting:
         return state, ()
-    taken = sum(end > now for end in _start_slot_ends(state))
+    taken = sum(end > now for end in _list_start_slot_expiries(state))
     effects: list[Effect] = []
     alone = [child for child in waiting if not child.spec.carrier]
     carried = [child for child in waiting if child.spec.carrier]
     for child in (*alone[: max(0, state.start_slots - taken)], *carried):
-        if not _has_place(state, child):
+        if not _can_be_created(state, child):
             continue
-        if (state.stopping or child.removed) and not _carries(state, child.spec.name):
+        if (state.is_stopping or child.is_removed) and not _carries_live_actors(state, child.spec.name):
             state, following = _stop_leftovers(state, child, now)
         else:
-            state, following = _create(state, [child], child.creation_reason, now)
+            state, following = _create_children(state, [child], child.creation_reason, now)
         effects.extend(following)
     return state, tuple(effects)
 
 
-def _has_place(state: SupervisorState, child: Child) -> bool:
+def _can_be_created(state: SupervisorState, child: ChildActor) -> bool:
     """Return whether an actor can be created now: it gets a process of its own, or its carrier has one."""
     if not child.spec.carrier:
         return True
@@ -457,26 +462,26 @@ def _has_place(state: SupervisorState, child: Child) -> bool:
     return carrier is not None and carrier.state in {ActorState.STARTING, ActorState.RUNNING}
 
 
-def _is_carrier_in_doubt(state: SupervisorState, child: Child) -> bool:
-    """Return whether the carrier of an actor still owes an answer."""
+def _is_carrier_answer_pending(state: SupervisorState, child: ChildActor) -> bool:
+    """Return whether the carrier of an actor has yet to answer."""
     carrier = state.children.get(child.spec.carrier)
     return carrier is not None and (carrier.owes_answer or carrier.state is ActorState.STARTING)
 
 
-def _carries(state: SupervisorState, name: str) -> bool:
+def _carries_live_actors(state: SupervisorState, name: str) -> bool:
     """Return whether other actors still need the process of this one."""
     carried = (child for child in state.children.values() if name in {child.carrier, child.spec.carrier})
-    return any(child.state not in AT_REST for child in carried)
+    return any(child.state not in FINAL_ACTOR_STATES for child in carried)
 
 
-def _create(state: SupervisorState, children: Iterable[Child], reason: str, now: float) -> Step:
+def _create_children(state: SupervisorState, children: Iterable[ChildActor], reason: str, now: float) -> SupervisorStep:
     effects: list[Effect] = []
     for child in children:
-        if not _has_place(state, child):
+        if not _can_be_created(state, child):
             waiting = replace(
                 child, state=ActorState.PENDING, creation_reason=reason, pid=None, since=now, deadline=None
             )
-            state = _updated(state, replace(waiting, created_at=None, missed_deadline=None))
+            state = _with_children(state, replace(waiting, created_at=None, missed_deadline=None))
             continue
         incarnation = child.incarnation + 1
         started = replace(
@@ -491,217 +496,236 @@ def _create(state: SupervisorState, children: Iterable[Child], reason: str, now:
             missed_deadline=None,
             reason=reason,
             deadline=now + READY_DEADLINE_S,
-            replacing=False,
-            finished=False,
+            is_being_replaced=False,
+            has_finished=False,
             owes_answer=False,
             is_killed=False,
         )
-        state = _updated(state, started)
+        state = _with_children(state, started)
         effects.append(CreateChild(name=child.spec.name, incarnation=incarnation))
     return state, tuple(effects)
 
 
-def _find(state: SupervisorState, name: str, incarnation: int) -> Child | None:
+def _find_child(state: SupervisorState, name: str, incarnation: int) -> ChildActor | None:
     child = state.children.get(name)
     return child if child is not None and child.incarnation == incarnation else None
 
 
-def _ready(state: SupervisorState, event: ChildReady, now: float) -> SupervisorState:
-    child = _find(state, event.name, event.incarnation)
-    if child is None or child.state in ABSENT:
+def _on_child_ready(state: SupervisorState, event: ChildReady, now: float) -> SupervisorState:
+    child = _find_child(state, event.name, event.incarnation)
+    if child is None or child.state in STATES_WITHOUT_PROCESS:
         return state
     child = replace(child, created_at=None)
-    if child.state is not ActorState.STARTING or child.replacing:
-        return _updated(state, child)
-    ask_at = now + ASK_EVERY_S if child.spec.is_asked else None
-    return _updated(
+    if child.state is not ActorState.STARTING or child.is_being_replaced:
+        return _with_children(state, child)
+    ask_at = now + PING_INTERVAL_S if child.spec.needs_pings else None
+    return _with_children(
         state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, answered_at=now, deadline=ask_at)
     )
 
 
-def _answered(state: SupervisorState, event: ChildAnswered, now: float) -> SupervisorState:
-    child = _find(state, event.name, event.incarnation)
+def _on_child_answered(state: SupervisorState, event: ChildAnswered, now: float) -> SupervisorState:
+    child = _find_child(state, event.name, event.incarnation)
     if child is None or child.state is not ActorState.RUNNING or not child.owes_answer:
         return state
-    return _updated(
-        state, replace(child, owes_answer=False, missed_deadline=None, answered_at=now, deadline=now + ASK_EVERY_S)
+    return _with_children(
+        state, replace(child, owes_answer=False, missed_deadline=None, answered_at=now, deadline=now + PING_INTERVAL_S)
     )
 
 
-def _may_be_asked(child: Child) -> bool:
-    return child.spec.is_asked and child.state is ActorState.RUNNING and not child.finished and not child.owes_answer
+def _may_be_pinged(child: ChildActor) -> bool:
+    return (
+        child.spec.needs_pings
+        and child.state is ActorState.RUNNING
+        and not child.has_finished
+        and not child.owes_answer
+    )
 
 
-def _asked(child: Child, now: float) -> Child:
-    return replace(child, owes_answer=True, asked_at=now, deadline=now + ANSWER_DEADLINE_S)
+def _record_ping(child: ChildActor, now: float) -> ChildActor:
+    return replace(child, owes_answer=True, pinged_at=now, deadline=now + ANSWER_DEADLINE_S)
 
 
-def _ask(state: SupervisorState, child: Child, now: float) -> Step:
-    if not _may_be_asked(child):
+def _ping_child(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
+    if not _may_be_pinged(child):
         return state, ()
-    return _updated(state, _asked(child, now)), (AskChild(name=child.spec.name),)
+    return _with_children(state, _record_ping(child, now)), (PingChild(name=child.spec.name),)
 
 
-def _crashed(state: SupervisorState, event: ChildCrashed, now: float) -> SupervisorState:
-    child = _find(state, event.name, event.incarnation)
-    if child is None or child.state in ABSENT:
+def _on_child_crashed(state: SupervisorState, event: ChildCrashed, now: float) -> SupervisorState:
+    child = _find_child(state, event.name, event.incarnation)
+    if child is None or child.state in STATES_WITHOUT_PROCESS:
         return state
-    was_asked = state.stopping and child.state is ActorState.STOPPING
+    was_asked = state.is_stopping and child.state is ActorState.STOPPING
     new_state = ActorState.STOPPING if was_asked else ActorState.CRASHED
-    failures = 0 if _is_stable(state, child, now) else child.failures
+    failures = 0 if _is_stable(state, child, now) else child.consecutive_failures
     deadline = now + EXIT_DEADLINE_S
-    crashed = replace(child, state=new_state, reason=event.reason, since=now, deadline=deadline, failures=failures)
-    return _updated(state, replace(crashed, owes_answer=False))
+    crashed = replace(
+        child, state=new_state, reason=event.reason, since=now, deadline=deadline, consecutive_failures=failures
+    )
+    return _with_children(state, replace(crashed, owes_answer=False))
 
 
-def _is_stable(state: SupervisorState, child: Child, now: float) -> bool:
+def _is_stable(state: SupervisorState, child: ChildActor, now: float) -> bool:
     return child.state is ActorState.RUNNING and now - child.since >= state.backoff.stable_s
 
 
-def _stopped(state: SupervisorState, event: ChildStopped, now: float) -> SupervisorState:
-    child = _find(state, event.name, event.incarnation)
+def _on_child_stopped(state: SupervisorState, event: ChildStopped, now: float) -> SupervisorState:
+    child = _find_child(state, event.name, event.incarnation)
     if (
         child is not None
         and child.state in {ActorState.STARTING, ActorState.RUNNING}
         and child.spec.restart_rule is not None
     ):
-        return _updated(
-            state, replace(child, finished=True, reason="it has done its work", deadline=now + EXIT_DEADLINE_S)
+        return _with_children(
+            state, replace(child, has_finished=True, reason="it has done its work", deadline=now + EXIT_DEADLINE_S)
         )
     if child is None or child.state is not ActorState.STOPPING:
         return state
-    reason = child.reason if child.replacing else "stopped in order"
-    return _updated(state, replace(child, reason=reason, unconfirmed_stops=0, deadline=now + EXIT_DEADLINE_S))
+    reason = child.reason if child.is_being_replaced else "stopped in order"
+    return _with_children(state, replace(child, reason=reason, unconfirmed_stops=0, deadline=now + EXIT_DEADLINE_S))
 
 
-def _ended(state: SupervisorState, event: ChildEnded, now: float) -> Step:
-    child = _find(state, event.name, event.incarnation)
-    if child is None or child.state in ABSENT or state.given_up:
+def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> SupervisorStep:
+    child = _find_child(state, event.name, event.incarnation)
+    if child is None or child.state in STATES_WITHOUT_PROCESS or state.has_given_up:
         return state, ()
-    carried = [c.spec.name for c in state.children.values() if c.carrier == event.name and c.state not in ABSENT]
-    state, effects = _one_ended(state, child, now)
-    # Only now: the next carrier may exist already, and takes them at once.
+    carried = [
+        c.spec.name
+        for c in state.children.values()
+        if c.carrier == event.name and c.state not in STATES_WITHOUT_PROCESS
+    ]
+    state, effects = _decide_after_child_end(state, child, now)
+    # Only now: the next carrier may exist already, and takes the carried actors at once.
     for name in carried:
-        if state.given_up:
+        if state.has_given_up:
             break
-        state, following = _one_ended(state, state.children[name], now, has_lost_process=True)
+        state, following = _decide_after_child_end(state, state.children[name], now, has_lost_process=True)
         effects = (*effects, *following)
     return state, effects
 
 
-def _one_ended(state: SupervisorState, child: Child, now: float, *, has_lost_process: bool = False) -> Step:
+def _decide_after_child_end(
+    state: SupervisorState, child: ChildActor, now: float, *, has_lost_process: bool = False
+) -> SupervisorStep:
     """Decide on an actor that has ended. If it has only lost its process, that is no failure of its own."""
     child = replace(child, owes_answer=False)
     is_stopping = child.state is ActorState.STOPPING
-    was_asked = child.removed or (state.stopping and is_stopping and not child.replacing)
-    if was_asked and 0 < child.unconfirmed_stops < child.spec.stop_tries:
+    was_asked = child.is_removed or (state.is_stopping and is_stopping and not child.is_being_replaced)
+    if was_asked and 0 < child.unconfirmed_stops < child.spec.max_stop_attempts:
         return _stop_leftovers(state, child, now)
     has_reported = is_stopping and child.unconfirmed_stops == 0
-    may_try_again = child.unconfirmed_stops + 1 < child.spec.stop_tries or _carries(state, child.spec.name)
-    if state.stopping and not was_asked and not has_reported and may_try_again:
-        # It ended before its turn to stop. A new incarnation must stop its processes.
-        state, created = _create(
-            state, [replace(child, unconfirmed_stops=child.unconfirmed_stops + 1)], _cleanup_reason(child), now
+    may_try_again = child.unconfirmed_stops + 1 < child.spec.max_stop_attempts or _carries_live_actors(
+        state, child.spec.name
+    )
+    if state.is_stopping and not was_asked and not has_reported and may_try_again:
+        # It ended before its rank was due to stop. A new incarnation must stop its processes.
+        state, created = _create_children(
+            state, [replace(child, unconfirmed_stops=child.unconfirmed_stops + 1)], _format_cleanup_reason(child), now
         )
-        state, asked = _next_rank(state, now)
+        state, asked = _stop_next_rank(state, now)
         return state, (*created, *asked)
-    if state.stopping:
+    if state.is_stopping:
         ended = replace(child, state=ActorState.STOPPED, pid=None, since=now, deadline=None)
-        return _next_rank(_updated(state, ended), now)
-    if child.removed:
-        return _without(state, child), ()
-    if child.replacing:
-        return _create(state, [replace(child, unconfirmed_stops=0)], child.reason, now)
+        return _stop_next_rank(_with_children(state, ended), now)
+    if child.is_removed:
+        return _remove_child(state, child), ()
+    if child.is_being_replaced:
+        return _create_children(state, [replace(child, unconfirmed_stops=0)], child.reason, now)
     if has_lost_process and child.state is not ActorState.CRASHED:
-        return _create(state, [child], LOST_PROCESS, now)
-    has_given_reason = child.finished or child.state is ActorState.CRASHED
+        return _create_children(state, [child], CARRIER_ENDED_REASON, now)
+    has_given_reason = child.has_finished or child.state is ActorState.CRASHED
     how = "it did not answer, and was killed" if child.is_killed else "its process ended unexpectedly"
     reason = child.reason if has_given_reason else how
     if child.spec.restart_rule is not None:
-        return _follow_own_rule(state, child, reason, now)
-    return _restart(state, child, reason, now)
+        return _apply_restart_rule(state, child, reason, now)
+    return _restart_or_give_up(state, child, reason, now)
 
 
-def _follow_own_rule(state: SupervisorState, child: Child, reason: str, now: float) -> Step:
+def _apply_restart_rule(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
     rule = child.spec.restart_rule
     assert rule is not None  # noqa: S101 - checked by the caller
     ended = replace(child, state=ActorState.DONE, pid=None, since=now, reason=reason, deadline=None)
-    if rule.restart is RestartType.TRANSIENT and child.finished:
-        return _updated(state, ended), ()
+    if rule.restart is RestartType.TRANSIENT and child.has_finished:
+        return _with_children(state, ended), ()
     if rule.restart is RestartType.TEMPORARY:
-        why = reason if child.finished else f"{reason}; not started again, as it is temporary"
-        return _updated(state, replace(ended, reason=why)), ()
+        why = reason if child.has_finished else f"{reason}; not started again, as it is temporary"
+        return _with_children(state, replace(ended, reason=why)), ()
     if rule.intensity is not None:
-        recent = (*rule.intensity.recent(child.restarts, now), now)
+        recent = (*rule.intensity.filter_recent(child.restart_times, now), now)
         if len(recent) > rule.intensity.limit:
             limit, period_s = rule.intensity.limit, rule.intensity.period_s
             why = f"{reason}; {len(recent)} restarts within {period_s:g} s (limit {limit})"
-            return _updated(state, replace(ended, state=ActorState.FAILED, reason=why, restarts=recent)), ()
-        child = replace(child, restarts=recent)
+            return _with_children(state, replace(ended, state=ActorState.FAILED, reason=why, restart_times=recent)), ()
+        child = replace(child, restart_times=recent)
     return _restart_or_back_off(state, child, reason, now)
 
 
-def _restart(state: SupervisorState, child: Child, reason: str, now: float) -> Step:
-    recent = (*(at for at in state.restarts if at > now - state.intensity.period_s), now)
-    state = replace(state, restarts=recent)
+def _restart_or_give_up(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
+    recent = (*(at for at in state.restart_times if at > now - state.intensity.period_s), now)
+    state = replace(state, restart_times=recent)
     if len(recent) > state.intensity.limit:
         why = (
             f"{child.spec.name}: {reason}; {len(recent)} restarts of actors within {state.intensity.period_s:g} s "
             f"(limit {state.intensity.limit})"
         )
-        return replace(state, given_up=True), (GiveUp(reason=why),)
+        return replace(state, has_given_up=True), (GiveUp(reason=why),)
     return _restart_or_back_off(state, child, reason, now)
 
 
-def _restart_or_back_off(state: SupervisorState, child: Child, reason: str, now: float) -> Step:
-    failures = 1 if _is_stable(state, child, now) else child.failures + 1
-    child = replace(child, failures=failures)
-    delay_s = state.backoff.delay_s(failures)
+def _restart_or_back_off(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
+    failures = 1 if _is_stable(state, child, now) else child.consecutive_failures + 1
+    child = replace(child, consecutive_failures=failures)
+    delay_s = state.backoff.compute_delay_s(failures)
     if delay_s == 0.0:
-        return _create(state, [child], f"{reason}; restarted", now)
+        return _create_children(state, [child], f"{reason}; restarted", now)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:g} s"
-    pause = replace(child, state=ActorState.BACKING_OFF, pid=None, since=now, reason=waiting, deadline=now + delay_s)
-    return _updated(state, pause), ()
+    backing_off_child = replace(
+        child, state=ActorState.BACKING_OFF, pid=None, since=now, reason=waiting, deadline=now + delay_s
+    )
+    return _with_children(state, backing_off_child), ()
 
 
-def _stop(state: SupervisorState, event: StopChildren, now: float) -> Step:
+def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> SupervisorStep:
     force = event.force
-    if not state.stopping:
+    if not state.is_stopping:
         waiting = [c for c in state.children.values() if c.state is ActorState.PENDING]
         pausing = [c for c in state.children.values() if c.state is ActorState.BACKING_OFF]
         needed = {
-            c.spec.name for c in waiting if c.creation_reason and (c.spec.name in event.with_leftovers or c.removed)
+            c.spec.name
+            for c in waiting
+            if c.creation_reason and (c.spec.name in event.actors_with_leftovers or c.is_removed)
         }
         needed |= {c.spec.name for c in pausing if _may_have_left_processes(c)}
         needed |= {c.spec.carrier for c in (*waiting, *pausing) if c.spec.name in needed}
         unneeded = [c for c in (*waiting, *pausing) if c.spec.name not in needed]
         ended = [replace(c, state=ActorState.STOPPED, creation_reason="", deadline=None) for c in unneeded]
-        state = replace(_updated(state, *ended), stopping=True, forced=force)
+        state = replace(_with_children(state, *ended), is_stopping=True, is_stop_forced=force)
         effects: list[Effect] = []
         for child in pausing:
             if child.spec.name in needed:
-                state, created = _create(state, [child], _cleanup_reason(child), now)
+                state, created = _create_children(state, [child], _format_cleanup_reason(child), now)
                 effects.extend(created)
-        state, following = _next_rank(state, now)
+        state, following = _stop_next_rank(state, now)
         return state, (*effects, *following)
-    if not force or state.forced:
+    if not force or state.is_stop_forced:
         return state, ()
     asked = [c.spec.name for c in state.children.values() if c.state is ActorState.STOPPING]
-    return replace(state, forced=True), tuple(StopChild(name=name, force=True) for name in asked)
+    return replace(state, is_stop_forced=True), tuple(StopChild(name=name, force=True) for name in asked)
 
 
-def _next_rank(state: SupervisorState, now: float) -> Step:
-    left = [c for c in state.children.values() if c.state not in AT_REST]
+def _stop_next_rank(state: SupervisorState, now: float) -> SupervisorStep:
+    left = [c for c in state.children.values() if c.state not in FINAL_ACTOR_STATES]
     if not left:
         return state, (ReportAllStopped(),)
     rank = min(child.spec.stop_rank for child in left)
     # An actor that waits for its creation is asked to stop right after it.
     due = [c for c in left if c.spec.stop_rank == rank and c.state is not ActorState.STOPPING and not c.creation_reason]
-    state = _updated(state, *(_stopping(child, "cluster stop", now) for child in due))
-    return state, tuple(StopChild(name=c.spec.name, force=state.forced) for c in due)
+    state = _with_children(state, *(_mark_stopping(child, "cluster stop", now) for child in due))
+    return state, tuple(StopChild(name=c.spec.name, force=state.is_stop_forced) for c in due)
 
 
-def _stopping(child: Child, reason: str, now: float) -> Child:
+def _mark_stopping(child: ChildActor, reason: str, now: float) -> ChildActor:
     deadline = now + child.spec.stop_deadline_s
     # An actor that was removed, configured again and removed again counts only once.
     stops = max(child.unconfirmed_stops, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stops + 1
@@ -711,113 +735,117 @@ def _stopping(child: Child, reason: str, now: float) -> Child:
     return replace(stopping, missed_deadline=None, owes_answer=False)
 
 
-def _stop_leftovers(state: SupervisorState, child: Child, now: float) -> Step:
-    """Create a new incarnation to stop the processes of the last one: they must not outlive the cluster by accident."""
-    state, created = _create(state, [child], _cleanup_reason(child), now)
+def _stop_leftovers(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
+    """Create an incarnation that stops the last one's processes, lest they outlive the cluster by accident."""
+    state, created = _create_children(state, [child], _format_cleanup_reason(child), now)
     if not created:
         # It waits for its carrier, and is then asked at once.
         return state, ()
-    state = _updated(state, _stopping(state.children[child.spec.name], "cluster stop", now))
-    return state, (*created, StopChild(name=child.spec.name, force=state.forced, removed=child.removed))
+    state = _with_children(state, _mark_stopping(state.children[child.spec.name], "cluster stop", now))
+    return state, (*created, StopChild(name=child.spec.name, force=state.is_stop_forced, is_removed=child.is_removed))
 
 
-def _may_have_left_processes(child: Child) -> bool:
-    return child.state is ActorState.BACKING_OFF and child.spec.stop_tries > 1
+def _may_have_left_processes(child: ChildActor) -> bool:
+    return child.state is ActorState.BACKING_OFF and child.spec.max_stop_attempts > 1
 
 
-def _cleanup_reason(child: Child) -> str:
+def _format_cleanup_reason(child: ChildActor) -> str:
     return f"created to stop what is left: {child.reason}"
 
 
-def _without(state: SupervisorState, child: Child) -> SupervisorState:
+def _remove_child(state: SupervisorState, child: ChildActor) -> SupervisorState:
     return replace(state, children=MappingProxyType({n: c for n, c in state.children.items() if n != child.spec.name}))
 
 
-def _reconfigured(state: SupervisorState, event: ChildrenReconfigured, now: float) -> Step:
-    if state.stopping or state.given_up:
+def _on_children_reconfigured(state: SupervisorState, event: ChildrenReconfigured, now: float) -> SupervisorStep:
+    if state.is_stopping or state.has_given_up:
         return state, ()
     specs = {spec.name: spec for spec in event.specs}
     effects: list[Effect] = []
     for name, child in state.children.items():
         if name in specs:
-            moves = child.spec.carrier != specs[name].carrier and child.state not in ABSENT
-            replacing = child.replacing or child.removed or moves
-            state = _updated(state, replace(child, spec=specs[name], removed=False, replacing=replacing))
+            moves = child.spec.carrier != specs[name].carrier and child.state not in STATES_WITHOUT_PROCESS
+            replacing = child.is_being_replaced or child.is_removed or moves
+            state = _with_children(
+                state, replace(child, spec=specs[name], is_removed=False, is_being_replaced=replacing)
+            )
             if moves:
-                # Its successor in the other process goes on with what it kept.
-                state = _updated(state, replace(state.children[name], reason=MOVED))
+                # Its successor in the other process continues with the state that it saved.
+                state = _with_children(state, replace(state.children[name], reason=MOVED_REASON))
                 effects.append(KillChild(name=name, incarnation=child.incarnation))
         elif _may_have_left_processes(child):
-            state, following = _stop_leftovers(state, replace(child, removed=True), now)
+            state, following = _stop_leftovers(state, replace(child, is_removed=True), now)
             effects.extend(following)
-        elif child.creation_reason and child.spec.stop_tries > 1:
+        elif child.creation_reason and child.spec.max_stop_attempts > 1:
             # Its predecessor, under an earlier supervisor, may have left processes.
-            state = _updated(state, replace(child, removed=True))
-        elif child.state in ABSENT:
-            state = _without(state, child)
-        elif not child.removed:
-            state = _updated(state, replace(_stopping(child, "no longer configured", now), removed=True))
-            effects.append(StopChild(name=name, removed=True))
+            state = _with_children(state, replace(child, is_removed=True))
+        elif child.state in STATES_WITHOUT_PROCESS:
+            state = _remove_child(state, child)
+        elif not child.is_removed:
+            state = _with_children(state, replace(_mark_stopping(child, "no longer configured", now), is_removed=True))
+            effects.append(StopChild(name=name, is_removed=True))
     added = "added to the configuration"
-    new = [Child(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in state.children]
-    return _updated(state, *new), tuple(effects)
+    new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in state.children]
+    return _with_children(state, *new), tuple(effects)
 
 
-def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> Step:
+def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> SupervisorStep:
     child = state.children.get(event.name)
-    if child is None or state.stopping or state.given_up or child.removed or child.creation_reason:
+    if child is None or state.is_stopping or state.has_given_up or child.is_removed or child.creation_reason:
         return state, ()
-    if child.state in ABSENT:
-        fresh = replace(child, restarts=(), failures=0) if child.state in AT_REST else child
-        return _create(state, [fresh], event.reason, now)
+    if child.state in STATES_WITHOUT_PROCESS:
+        fresh = replace(child, restart_times=(), consecutive_failures=0) if child.state in FINAL_ACTOR_STATES else child
+        return _create_children(state, [fresh], event.reason, now)
     if child.state is ActorState.STOPPING:
-        return _updated(state, replace(child, replacing=True)), ()
+        return _with_children(state, replace(child, is_being_replaced=True)), ()
     if child.state is not ActorState.RUNNING:
         # It starts with an outdated first message. It cannot be asked to stop yet, so it is killed.
-        ending = replace(child, replacing=True, reason=event.reason, deadline=now)
-        return _updated(state, ending), (KillChild(name=event.name, incarnation=child.incarnation),)
-    return _updated(state, replace(_stopping(child, event.reason, now), replacing=True)), (StopChild(name=event.name),)
+        ending = replace(child, is_being_replaced=True, reason=event.reason, deadline=now)
+        return _with_children(state, ending), (KillChild(name=event.name, incarnation=child.incarnation),)
+    return _with_children(state, replace(_mark_stopping(child, event.reason, now), is_being_replaced=True)), (
+        StopChild(name=event.name),
+    )
 
 
-def _cannot_end(child: Child, activity: ProcessActivity | None) -> bool:
-    """Return whether the process of a killed actor is still there, and does not even wait for a processor."""
-    if not child.is_killed or child.carrier or child.state in ABSENT or activity is None:
+def _is_stuck_after_kill(child: ChildActor, activity: ProcessActivity | None) -> bool:
+    """Return whether the process of a killed actor is still there, and does not even wait for a CPU."""
+    if not child.is_killed or child.carrier or child.state in STATES_WITHOUT_PROCESS or activity is None:
         return False
-    return activity.is_blocked or not activity.waits
+    return activity.is_blocked or not activity.is_waiting_for_cpu_or_disk
 
 
-def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> Step:
-    if state.given_up:
+def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> SupervisorStep:
+    if state.has_given_up:
         return state, ()
     effects: list[Effect] = []
-    changed: list[Child] = []
+    changed: list[ChildActor] = []
     for child in state.children.values():
         if not _is_overdue(child, now):
             continue
         activity = event.activities.get(child.spec.name) if _may_be_slow(child) else None
-        if _cannot_end(child, event.activities.get(child.spec.name)):
+        if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
             changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
             effects.append(AbandonChild(name=child.spec.name, incarnation=child.incarnation))
-        elif _may_be_asked(child):
-            changed.append(_asked(child, now))
-            effects.append(AskChild(name=child.spec.name))
+        elif _may_be_pinged(child):
+            changed.append(_record_ping(child, now))
+            effects.append(PingChild(name=child.spec.name))
         elif child.state is ActorState.BACKING_OFF:
-            state, created = _create(state, [child], f"{child.reason}; restarted", now)
+            state, created = _create_children(state, [child], f"{child.reason}; restarted", now)
             effects.extend(created)
-        elif _may_be_slow(child) and _is_carrier_in_doubt(state, child):
+        elif _may_be_slow(child) and _is_carrier_answer_pending(state, child):
             # It cannot act before its carrier does. If the carrier hangs, both get another process.
             changed.append(replace(child, missed_deadline=None, deadline=now + EXIT_DEADLINE_S))
         elif activity and (
-            missed := hang_detection.judge(
+            missed := hang_detection.extend_deadline_unless_hung(
                 child.missed_deadline,
                 activity,
-                members=child.spec.members,
+                members=child.spec.member_count,
                 now=now,
                 supervisor_awake_s=event.supervisor_awake_s,
             )
         ):
-            changed.append(replace(child, missed_deadline=missed, deadline=missed.judge_again_at))
+            changed.append(replace(child, missed_deadline=missed, deadline=missed.next_check_at))
         else:
             changed.append(replace(child, missed_deadline=None, is_killed=True, deadline=now + EXIT_DEADLINE_S))
             effects.append(KillChild(name=child.spec.name, incarnation=child.incarnation))
-    return _updated(state, *changed), tuple(effects)
+    return _with_children(state, *changed), tuple(effects)

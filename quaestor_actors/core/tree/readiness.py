@@ -15,59 +15,59 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import assert_never
 
-from quaestor_actors.core.member.state import AT_REST, UP, MemberState
+from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES, MemberState
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 
 TREE_START_S = 5.0
 """How long the tree itself may take before its members begin to start."""
 
-START_FOR_MEMBER_S = 0.2
-"""How much later the last member may begin to start, for each member. Many of them wait for a processor."""
+START_DELAY_PER_MEMBER_S = 0.2
+"""How much later the last member may begin to start, for each member. Many of them wait for a CPU."""
 
-STOP_FOR_AGENT_S = 0.1
-STOP_FOR_MEMBER_S = 0.02
-"""How long the tree itself may take to stop, for each agent and each member."""
+STOP_TIME_PER_AGENT_S = 0.1
+STOP_TIME_PER_MEMBER_S = 0.02
+"""How long the tree itself may take to stop, for each member."""
 
 STATUS_PERIOD_S = 1.0
 """The shortest time between two status messages: the service manager sends each of them to all of its clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Readiness:
+class ReadinessState:
     """The state of the cluster, and the last messages to the manager. Times are of the caller's monotonic clock."""
 
-    members: Mapping[str, MemberState] = field(default_factory=lambda: MappingProxyType({}))
-    """Every configured member."""
-    completed: frozenset[str] = frozenset()
+    member_states: Mapping[str, MemberState] = field(default_factory=lambda: MappingProxyType({}))
+    """The state of every configured member."""
+    completed_members: frozenset[str] = frozenset()
     """The members that have done their work."""
     agents: tuple[AgentSpec, ...] = ()
-    waiting: frozenset[str] = frozenset()
+    waiting_agents: frozenset[str] = frozenset()
     """The agents that wait for their dependencies."""
     has_jobs: bool = False
-    balancer_awaited: bool = False
-    """The cluster's own balancer does not listen yet."""
-    missing: str = "starting the tree"
+    is_balancer_awaited: bool = False
+    """Whether the cluster's own balancer does not listen yet."""
+    no_tree_status: str = "starting the tree"
     """The status while there is no tree; empty: there is one."""
     deadline: float = 0.0
     """When a cluster with a tree counts as started, whatever the states of its members."""
-    announced: bool = False
+    has_announced_ready: bool = False
     sent_status: str = ""
     """The last status that was sent."""
     sent_at: float = 0.0
     watchdog_interval_s: float | None = None
-    ask_at: float = 0.0
+    next_ping_at: float = 0.0
     """When to ask the root for its next answer."""
     awaits_answer: bool = False
-    """The root was asked, and its next message feeds the watchdog."""
+    """Whether the root was asked, so that its next message feeds the watchdog."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MembersChanged:
+class MemberStatesChanged:
     """Some members have new states."""
 
     states: Mapping[str, MemberState]
-    completed: frozenset[str] = frozenset()
-    """Those of them that have done their work."""
+    completed_members: frozenset[str] = frozenset()
+    """The members among `states` that have done their work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,10 +104,10 @@ class ReloadCompleted:
 
 @dataclass(frozen=True, slots=True)
 class TimePassed:
-    """The time `wake_at` may have come. An early event does no harm."""
+    """The time `find_next_deadline` may have come. An early event does no harm."""
 
 
-Event = MembersChanged | AgentsChanged | BalancerListens | TreeLost | RootAnswered | ReloadCompleted | TimePassed
+Event = MemberStatesChanged | AgentsChanged | BalancerListens | TreeLost | RootAnswered | ReloadCompleted | TimePassed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,7 +125,7 @@ class NotifyStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class AskRoot:
+class PingRoot:
     """Ask the root for an answer; RootAnswered follows."""
 
 
@@ -134,74 +134,78 @@ class FeedWatchdog:
     """Feed the service manager's watchdog."""
 
 
-Effect = AnnounceReady | NotifyStatus | AskRoot | FeedWatchdog
-Step = tuple[Readiness, tuple[Effect, ...]]
+Effect = AnnounceReady | NotifyStatus | PingRoot | FeedWatchdog
+ReadinessTransition = tuple[ReadinessState, tuple[Effect, ...]]
 
 
-def create(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) -> Readiness:
+def create_readiness(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) -> ReadinessState:
     """Return the state at the start of the launcher."""
-    return Readiness(
-        members=_members(spec, {}),
+    return ReadinessState(
+        member_states=_build_member_states(spec, {}),
         agents=spec.agents,
         has_jobs=_has_jobs(spec),
-        balancer_awaited=spec.balancer is not None,
-        deadline=now + TREE_START_S + ready_within_s(spec),
+        is_balancer_awaited=spec.balancer is not None,
+        deadline=now + TREE_START_S + compute_max_startup_s(spec),
         # The first status is sent at once.
         sent_at=now - STATUS_PERIOD_S,
         watchdog_interval_s=watchdog_interval_s,
-        ask_at=now,
+        next_ping_at=now,
     )
 
 
-def decide(state: Readiness, event: Event, now: float) -> Step:
+def decide_readiness(state: ReadinessState, event: Event, now: float) -> ReadinessTransition:
     """Return the state after the event, and the effects in their order."""
     effects: tuple[Effect, ...] = ()
     match event:
-        case MembersChanged():
-            known = {name: found for name, found in event.states.items() if name in state.members}
-            completed = state.completed.difference(event.states) | event.completed
-            state = replace(state, members=MappingProxyType({**state.members, **known}), completed=completed)
+        case MemberStatesChanged():
+            known = {name: found for name, found in event.states.items() if name in state.member_states}
+            completed_members = state.completed_members.difference(event.states) | event.completed_members
+            state = replace(
+                state,
+                member_states=MappingProxyType({**state.member_states, **known}),
+                completed_members=completed_members,
+            )
         case AgentsChanged():
             begun = {name for name, is_waiting in event.is_waiting.items() if is_waiting}
-            state = replace(state, waiting=state.waiting.difference(event.is_waiting) | begun)
+            state = replace(state, waiting_agents=state.waiting_agents.difference(event.is_waiting) | begun)
         case BalancerListens():
-            state = replace(state, balancer_awaited=False)
+            state = replace(state, is_balancer_awaited=False)
         case TreeLost():
-            state = replace(state, missing=f"the {event.what} {event.how}: starting the tree again")
+            state = replace(state, no_tree_status=f"the {event.what} {event.how}: starting the tree again")
         case RootAnswered():
             effects = (FeedWatchdog(),) if state.awaits_answer else ()
-            state = replace(state, awaits_answer=False, missing="")
+            state = replace(state, awaits_answer=False, no_tree_status="")
         case ReloadCompleted():
-            members = _members(event.spec, state.members)
-            state = replace(state, members=members, agents=event.spec.agents, has_jobs=_has_jobs(event.spec))
-            if state.announced:
-                return _announce(state, now)
+            members = _build_member_states(event.spec, state.member_states)
+            state = replace(state, member_states=members, agents=event.spec.agents, has_jobs=_has_jobs(event.spec))
+            if state.has_announced_ready:
+                return _announce_ready(state, now)
         case TimePassed():
-            state, effects = _ask(state, now)
+            state, effects = _ping_root_if_due(state, now)
         case _:
             assert_never(event)
-    state, notices = _notify(state, now)
+    state, notices = _notify_manager(state, now)
     return state, (*effects, *notices)
 
 
-def wake_at(state: Readiness) -> float | None:
+def find_next_deadline(state: ReadinessState) -> float | None:
     """Return when `TimePassed` is due; None: not before another event."""
-    times = [] if state.announced or state.missing else [state.deadline]
+    times = [] if state.has_announced_ready or state.no_tree_status else [state.deadline]
     if state.watchdog_interval_s is not None:
-        times.append(state.ask_at)
-    if status_of(state) != state.sent_status:
+        times.append(state.next_ping_at)
+    if format_status(state) != state.sent_status:
         times.append(state.sent_at + STATUS_PERIOD_S)
     return min(times, default=None)
 
 
-def status_of(state: Readiness) -> str:
+def format_status(state: ReadinessState) -> str:
     """Return the status in a line."""
-    if state.missing:
-        return state.missing
-    if not state.members:
+    if state.no_tree_status:
+        return state.no_tree_status
+    if not state.member_states:
         running = "running, with jobs alone" if state.has_jobs else "running, without members"
-        return "balancer starting" if state.balancer_awaited else running
-    states = list(state.members.values())
+        return "balancer starting" if state.is_balancer_awaited else running
+    states = list(state.member_states.values())
     stopped = states.count(MemberState.STOPPED)
     failed = states.count(MemberState.FAILED)
     drained = states.count(MemberState.DRAINED)
@@ -209,14 +213,14 @@ def status_of(state: Readiness) -> str:
     parts += [f"{drained} drained"] if drained else []
     parts += [f"{failed} failed"] if failed else []
     parts += [f"{stopped} stopped"] if stopped else []
-    if blocked := _find_blocked(state):
+    if blocked := _find_blocked_members(state):
         parts.append(f"{len(blocked)} waiting for {' and '.join(sorted(set(blocked.values())))}")
     return ", ".join(parts)
 
 
-def _find_blocked(state: Readiness) -> dict[str, str]:
+def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
     """Return the members that cannot start without an operator, each with the agent that has ended for good."""
-    waiting = [agent for agent in state.agents if agent.agent_type in state.waiting]
+    waiting = [agent for agent in state.agents if agent.agent_type in state.waiting_agents]
     by_type = {agent.agent_type: agent for agent in state.agents} if waiting else {}
     causes: dict[str, str] = {}
     count = -1
@@ -224,66 +228,72 @@ def _find_blocked(state: Readiness) -> dict[str, str]:
         count = len(causes)
         for agent in waiting:
             for name, condition in agent.depends_on:
-                if name in causes or (name in by_type and _has_missed(state, by_type[name], condition)):
+                if name in causes or (name in by_type and _has_missed_condition(state, by_type[name], condition)):
                     causes.setdefault(agent.agent_type, causes.get(name, name))
     return {
         member: cause
         for name, cause in causes.items()
         for member in by_type[name].members
-        if state.members.get(member) is MemberState.PENDING
+        if state.member_states.get(member) is MemberState.PENDING
     }
 
 
-def _has_missed(state: Readiness, agent: AgentSpec, condition: Condition) -> bool:
+def _has_missed_condition(state: ReadinessState, agent: AgentSpec, condition: Condition) -> bool:
     """Return whether a member of an agent has ended for good without meeting a condition."""
     return any(
-        state.members.get(name) in AT_REST and (condition is Condition.SERVING or name not in state.completed)
+        state.member_states.get(name) in TERMINAL_STATES
+        and (condition is Condition.SERVING or name not in state.completed_members)
         for name in agent.members
     )
 
 
-def ready_within_s(spec: ClusterSpec) -> float:
+def compute_max_startup_s(spec: ClusterSpec) -> float:
     """Return the longest time that members may take to start, including the time that agents wait for others."""
-    members = sum(len(agent.members) for agent in _agents_with_members(spec))
-    return _longest_chain(spec, lambda agent: agent.startup_deadline_s) + math.floor(START_FOR_MEMBER_S * members)
+    members = sum(len(agent.members) for agent in _list_agents_with_members(spec))
+    return _compute_longest_chain_s(spec, lambda agent: agent.startup_deadline_s) + math.floor(
+        START_DELAY_PER_MEMBER_S * members
+    )
 
 
-def stopped_within_s(spec: ClusterSpec) -> float:
+def compute_max_member_stop_s(spec: ClusterSpec) -> float:
     """Return the longest time that members may take to end at a shutdown, where agents may stop one after another."""
 
-    def takes_s(agent: AgentSpec) -> float:
+    def compute_duration_s(agent: AgentSpec) -> float:
         if agent.shutdown_action is ShutdownAction.NONE:
             return 0.0
         deadline_s = spec.shutdown_deadline_s if agent.stop.deadline_s is None else agent.stop.deadline_s
         return agent.stop.drain_s + deadline_s
 
-    return _longest_chain(spec, takes_s)
+    return _compute_longest_chain_s(spec, compute_duration_s)
 
 
-def ended_within_s(spec: ClusterSpec) -> float:
+def compute_max_shutdown_s(spec: ClusterSpec) -> float:
     """Return the longest time that a shutdown may take, for the members and for the tree itself."""
-    return stopped_within_s(spec) + tree_ends_within_s(spec)
+    return compute_max_member_stop_s(spec) + compute_tree_stop_s(spec)
 
 
-def tree_ends_within_s(spec: ClusterSpec) -> float:
-    """Return the time that the tree may need for the number of its agents and members, if none of them takes any."""
-    agents = _agents_with_members(spec)
-    return math.floor(STOP_FOR_AGENT_S * len(agents) + STOP_FOR_MEMBER_S * sum(len(agent.members) for agent in agents))
+def compute_tree_stop_s(spec: ClusterSpec) -> float:
+    """Return the time that the tree itself needs to stop, from the number of its agents and members."""
+    agents = _list_agents_with_members(spec)
+    return math.floor(
+        STOP_TIME_PER_AGENT_S * len(agents) + STOP_TIME_PER_MEMBER_S * sum(len(agent.members) for agent in agents)
+    )
 
 
-def _longest_chain(spec: ClusterSpec, takes_s: Callable[[AgentSpec], float]) -> float:
-    agents = _agents_with_members(spec)
+def _compute_longest_chain_s(spec: ClusterSpec, compute_duration_s: Callable[[AgentSpec], float]) -> float:
+    agents = _list_agents_with_members(spec)
     ends = {agent.agent_type: 0.0 for agent in agents}
     # No chain has more links than there are agents, so this ends even if dependencies form a circle.
     for _ in agents:
         ends = {
-            agent.agent_type: takes_s(agent) + max((ends.get(name, 0.0) for name, _ in agent.depends_on), default=0.0)
+            agent.agent_type: compute_duration_s(agent)
+            + max((ends.get(name, 0.0) for name, _ in agent.depends_on), default=0.0)
             for agent in agents
         }
     return max(ends.values(), default=0.0)
 
 
-def _agents_with_members(spec: ClusterSpec) -> list[AgentSpec]:
+def _list_agents_with_members(spec: ClusterSpec) -> list[AgentSpec]:
     return [agent for agent in spec.agents if not agent.is_builtin_balancer]
 
 
@@ -291,32 +301,34 @@ def _has_jobs(spec: ClusterSpec) -> bool:
     return any(agent.job is not None for agent in spec.agents)
 
 
-def _members(spec: ClusterSpec, known: Mapping[str, MemberState]) -> Mapping[str, MemberState]:
-    services = (agent for agent in _agents_with_members(spec) if agent.job is None)
+def _build_member_states(spec: ClusterSpec, known: Mapping[str, MemberState]) -> Mapping[str, MemberState]:
+    services = (agent for agent in _list_agents_with_members(spec) if agent.job is None)
     return MappingProxyType(
         {name: known.get(name, MemberState.PENDING) for agent in services for name in agent.members}
     )
 
 
-def _ask(state: Readiness, now: float) -> Step:
-    if state.watchdog_interval_s is None or now < state.ask_at:
+def _ping_root_if_due(state: ReadinessState, now: float) -> ReadinessTransition:
+    if state.watchdog_interval_s is None or now < state.next_ping_at:
         return state, ()
-    return replace(state, awaits_answer=True, ask_at=now + state.watchdog_interval_s), (AskRoot(),)
+    return replace(state, awaits_answer=True, next_ping_at=now + state.watchdog_interval_s), (PingRoot(),)
 
 
-def _notify(state: Readiness, now: float) -> Step:
+def _notify_manager(state: ReadinessState, now: float) -> ReadinessTransition:
     """Announce the start once, and send the status when it has changed."""
-    blocked = _find_blocked(state)
-    settled = all(found in UP | AT_REST or name in blocked for name, found in state.members.items())
-    complete = settled and not state.balancer_awaited
-    if not state.announced and not state.missing and (complete or now >= state.deadline):
-        return _announce(state, now)
-    status = status_of(state)
+    blocked = _find_blocked_members(state)
+    settled = all(
+        found in HEALTHY_STATES | TERMINAL_STATES or name in blocked for name, found in state.member_states.items()
+    )
+    complete = settled and not state.is_balancer_awaited
+    if not state.has_announced_ready and not state.no_tree_status and (complete or now >= state.deadline):
+        return _announce_ready(state, now)
+    status = format_status(state)
     if status == state.sent_status or now < state.sent_at + STATUS_PERIOD_S:
         return state, ()
     return replace(state, sent_status=status, sent_at=now), (NotifyStatus(status=status),)
 
 
-def _announce(state: Readiness, now: float) -> Step:
-    status = status_of(state)
-    return replace(state, announced=True, sent_status=status, sent_at=now), (AnnounceReady(status=status),)
+def _announce_ready(state: ReadinessState, now: float) -> ReadinessTransition:
+    status = format_status(state)
+    return replace(state, has_announced_ready=True, sent_status=status, sent_at=now), (AnnounceReady(status=status),)

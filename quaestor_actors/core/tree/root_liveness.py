@@ -1,8 +1,8 @@
-"""Whether the root actor still works. The guardian replaces a root that hangs, and keeps one that is busy.
+"""Decides whether the root actor still works. The launcher replaces a hung root, and keeps a busy one.
 
-The guardian asks the root now and then, and any message of the root counts as an answer. Time in which the root worked,
-or waited for a processor, counts only in part: on an overloaded machine a new tree would be even slower. The more
-agents there are, the smaller is that part. If the guardian itself was suspended, that time counts as at most two
+The launcher asks the root now and then, and any message of the root counts as an answer. Time in which the root worked,
+or waited for a CPU, counts only in part: on an overloaded machine a new tree would be even slower. The more
+agents there are, the smaller is that part. If the launcher itself was suspended, that time counts as at most two
 checks.
 
 The same holds for the administrator of the actor system. It is asked less often, as each question costs some time.
@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-CHECK_EVERY_S = 3.0
-SILENCE_S = 15.0
+CHECK_INTERVAL_S = 3.0
+ROOT_TIMEOUT_S = 15.0
 BUSY_SHARE = 0.1
 """The part of a busy time that counts as silence; with `MANY_AGENTS` it is half of that."""
 MANY_AGENTS = 100
-ADMIN_SILENCE_S = 9.0
-ADMIN_REST_S = 10.0
-"""How long the administrator is left alone after an answer."""
+ADMIN_TIMEOUT_S = 9.0
+ADMIN_PING_INTERVAL_S = 10.0
+"""The seconds after an answer for which the administrator is not pinged again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,52 +27,56 @@ class RootLiveness:
     """The state of the checks of one root. Times are of the caller's monotonic clock."""
 
     busy_share: float
-    """The part of a busy time that counts."""
+    """The part of a busy time that counts as silence."""
     checked_at: float
-    patience_s: float = SILENCE_S
-    rest_s: float = 0.0
-    """How long it is not asked again after an answer."""
-    asked_at: float = 0.0
-    is_asked: bool = True
-    """The root owes an answer."""
+    timeout_s: float = ROOT_TIMEOUT_S
+    ping_interval_s: float = 0.0
+    """The seconds after an answer for which no new ping is sent."""
+    pinged_at: float = 0.0
+    is_answer_pending: bool = True
+    """Whether the root has yet to answer the last ping."""
     silent_s: float = 0.0
-    """How long the root has owed it; busy time counts in part."""
-    is_over: bool = False
-    """The root has owed the answer for too long; the guardian replaces it."""
+    """The seconds for which the answer has been pending; busy time counts in part."""
+    has_timed_out: bool = False
+    """Whether the answer has been pending for too long, so that the launcher replaces the root."""
 
 
-def begin(agents: int, now: float) -> RootLiveness:
+def create_root_liveness(agents: int, now: float) -> RootLiveness:
     """Return the state for a root that has just been created, and owes its first message."""
     return RootLiveness(busy_share=BUSY_SHARE / (1 + agents / MANY_AGENTS), checked_at=now)
 
 
-def begin_with_admin(now: float) -> RootLiveness:
+def create_admin_liveness(now: float) -> RootLiveness:
     """Return the state for an administrator that has just worked."""
-    state = RootLiveness(busy_share=BUSY_SHARE, checked_at=now, patience_s=ADMIN_SILENCE_S, rest_s=ADMIN_REST_S)
-    return replace(state, asked_at=now, is_asked=False)
+    state = RootLiveness(
+        busy_share=BUSY_SHARE, checked_at=now, timeout_s=ADMIN_TIMEOUT_S, ping_interval_s=ADMIN_PING_INTERVAL_S
+    )
+    return replace(state, pinged_at=now, is_answer_pending=False)
 
 
-def next_check_at(liveness: RootLiveness) -> float:
-    """Return when `check` is due."""
-    return liveness.checked_at + CHECK_EVERY_S
+def compute_next_check_time(liveness: RootLiveness) -> float:
+    """Return when the next check is due."""
+    return liveness.checked_at + CHECK_INTERVAL_S
 
 
-def answered(liveness: RootLiveness) -> RootLiveness:
+def record_answer(liveness: RootLiveness) -> RootLiveness:
     """Return the state after any message of the root."""
-    return replace(liveness, is_asked=False, silent_s=0.0)
+    return replace(liveness, is_answer_pending=False, silent_s=0.0)
 
 
-def check(liveness: RootLiveness, now: float, *, is_busy: bool) -> RootLiveness:
-    """Return the state after a check. If the root owes an answer only since then, the caller asks it now.
+def check_liveness(liveness: RootLiveness, now: float, *, is_busy: bool) -> RootLiveness:
+    """Return the state after a check. If an answer has become pending only now, the caller pings the root.
 
     Args:
         liveness: the state so far.
         now: the time.
-        is_busy: whether the root has worked since the last check, or waits for a processor or a disk.
+        is_busy: whether the root has worked since the last check, or waits for a CPU or a disk.
     """
-    if not liveness.is_asked:
-        is_due = now >= liveness.asked_at + liveness.rest_s
-        return replace(liveness, checked_at=now, is_asked=is_due, asked_at=now if is_due else liveness.asked_at)
-    passed_s = min(now - liveness.checked_at, 2 * CHECK_EVERY_S)
+    if not liveness.is_answer_pending:
+        is_due = now >= liveness.pinged_at + liveness.ping_interval_s
+        return replace(
+            liveness, checked_at=now, is_answer_pending=is_due, pinged_at=now if is_due else liveness.pinged_at
+        )
+    passed_s = min(now - liveness.checked_at, 2 * CHECK_INTERVAL_S)
     silent_s = liveness.silent_s + passed_s * (liveness.busy_share if is_busy else 1.0)
-    return replace(liveness, checked_at=now, silent_s=silent_s, is_over=silent_s >= liveness.patience_s)
+    return replace(liveness, checked_at=now, silent_s=silent_s, has_timed_out=silent_s >= liveness.timeout_s)

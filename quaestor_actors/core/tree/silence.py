@@ -10,94 +10,96 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from quaestor_actors.core.tree.child_actors import AT_REST, ActorState, Child
+from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ActorState, ChildActor
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
-FRESH_S: Final = 1.0
-"""An answer of the carrier is good for so long. After that, a request for the status has it asked again."""
-ANSWER_S: Final = 0.5
-"""The time for that answer. It is less than other hosts wait for the status."""
-BUSY_S: Final = 5.0
-"""The time for it while the carrier works, or waits for a CPU."""
-RESTART_S: Final = 2.0
-"""The time for the first report of the next supervisor, after one has ended."""
+ANSWER_MAX_AGE_S: Final = 1.0
+"""The seconds for which the carrier's answer is valid. After that, a status request pings it again."""
+ANSWER_TIMEOUT_S: Final = 0.5
+"""The seconds in which the carrier must answer a ping. Other hosts wait longer for the status."""
+BUSY_ANSWER_TIMEOUT_S: Final = 5.0
+"""The seconds in which the carrier must answer while it works, or waits for a CPU."""
+FIRST_REPORT_TIMEOUT_S: Final = 2.0
+"""The seconds in which the next supervisor must send its first report, after one has ended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Silence:
-    """The supervisors in doubt, by name. Times are seconds of the caller's monotonic clock."""
+class SupervisorSilence:
+    """The supervisors whose reports may be stale, by name. Times are seconds of the caller's monotonic clock."""
 
-    ended: Mapping[str, float] = field(default_factory=dict)
-    """Those whose reports come from an incarnation that has ended, each with the time until which they were true."""
-    silent: Mapping[str, float] = field(default_factory=dict)
-    """Those whose members are unknown, likewise."""
+    ended_supervisors: Mapping[str, float] = field(default_factory=dict)
+    """The supervisors whose reporting incarnation has ended, with the time until which the report was true."""
+    silent_supervisors: Mapping[str, float] = field(default_factory=dict)
+    """The supervisors whose members are unknown, with the time until which their last report was true."""
     awaits_answer: bool = False
-    """The carrier was asked, and is not late yet. A status waits for that."""
-    judge_at: float | None = None
-    """When time alone may change this."""
-    asked: tuple[float, float] | None = None
-    """When the carrier got the open question, and its `ProcessActivity.awake_s` then."""
+    """Whether the carrier was pinged, and its answer is not late yet. A status waits for the answer."""
+    next_check_at: float | None = None
+    """The next time at which the result may change without an event."""
+    last_ping: tuple[float, float] | None = None
+    """The time at which the carrier got the pending ping, and its `ProcessActivity.awake_s` then."""
 
 
-def is_due(carrier: Child, now: float) -> bool:
+def is_ping_due(carrier: ChildActor, now: float) -> bool:
     """Return whether the carrier must be asked before a status is sent."""
-    return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + FRESH_S
+    return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + ANSWER_MAX_AGE_S
 
 
-def needs_activity(before: Silence, carrier: Child, now: float) -> bool:
-    """Return whether `judge` needs the activity of the carrier: just after a question, and if it is late."""
-    is_new = before.asked is None or before.asked[0] != carrier.asked_at
+def needs_activity(before: SupervisorSilence, carrier: ChildActor, now: float) -> bool:
+    """Return whether `find_silent_supervisors` needs the carrier's activity: after a question, and if it is late."""
+    is_new = before.last_ping is None or before.last_ping[0] != carrier.pinged_at
     return _is_late(carrier, now) or (carrier.owes_answer and is_new)
 
 
-def _is_late(carrier: Child, now: float) -> bool:
-    return carrier.owes_answer and now >= carrier.asked_at + ANSWER_S
+def _is_late(carrier: ChildActor, now: float) -> bool:
+    return carrier.owes_answer and now >= carrier.pinged_at + ANSWER_TIMEOUT_S
 
 
-def judge(
-    before: Silence,
-    carrier: Child,
-    supervisors: Iterable[tuple[Child, int]],
+def find_silent_supervisors(
+    before: SupervisorSilence,
+    carrier: ChildActor,
+    supervisors: Iterable[tuple[ChildActor, int]],
     activity: ProcessActivity | None,
     now: float,
-) -> Silence:
+) -> SupervisorSilence:
     """Return which supervisors are silent now.
 
     Args:
         before: the last result.
         carrier: the actor in whose process they run.
-        supervisors: those that have reported, each with the incarnation of its last report.
+        supervisors: the supervisors that have reported, each with the incarnation of its last report.
         activity: what the carrier's process does; None: `needs_activity` does not ask for it, or it has ended.
         now: the time.
     """
-    late, asked = _is_late(carrier, now), before.asked
-    if activity is not None and (asked is None or asked[0] != carrier.asked_at):
-        asked = carrier.asked_at, activity.awake_s
+    late, asked = _is_late(carrier, now), before.last_ping
+    if activity is not None and (asked is None or asked[0] != carrier.pinged_at):
+        asked = carrier.pinged_at, activity.awake_s
     # A carrier that starts many members mostly sleeps, while other threads and processes work for it.
     has_worked = activity is not None and asked is not None and activity.awake_s > asked[1]
-    is_working = has_worked or (activity is not None and activity.waits and not activity.is_blocked)
-    is_silent = late and (not is_working or now >= carrier.asked_at + BUSY_S)
+    is_working = has_worked or (
+        activity is not None and activity.is_waiting_for_cpu_or_disk and not activity.is_blocked
+    )
+    is_silent = late and (not is_working or now >= carrier.pinged_at + BUSY_ANSWER_TIMEOUT_S)
     ended, silent = {}, {}
     for child, incarnation in supervisors:
         name = child.spec.name
-        if child.state in AT_REST:
+        if child.state in FINAL_ACTOR_STATES:
             continue
-        if child.incarnation != incarnation or child.state not in _REPORTING:
-            ended[name] = before.ended.get(name, before.silent.get(name, now))
-            if name in before.silent or now >= ended[name] + RESTART_S:
+        if child.incarnation != incarnation or child.state not in _REPORTING_STATES:
+            ended[name] = before.ended_supervisors.get(name, before.silent_supervisors.get(name, now))
+            if name in before.silent_supervisors or now >= ended[name] + FIRST_REPORT_TIMEOUT_S:
                 silent[name] = ended[name]
-        elif is_silent or (late and name in before.silent):
-            silent[name] = before.silent.get(name, carrier.answered_at)
-    times = [at + RESTART_S for name, at in ended.items() if name not in silent]
+        elif is_silent or (late and name in before.silent_supervisors):
+            silent[name] = before.silent_supervisors.get(name, carrier.answered_at)
+    times = [at + FIRST_REPORT_TIMEOUT_S for name, at in ended.items() if name not in silent]
     if carrier.owes_answer and not is_silent:
-        times.append(now + ANSWER_S if late else carrier.asked_at + ANSWER_S)
-    return Silence(
-        ended=ended,
-        silent=silent,
+        times.append(now + ANSWER_TIMEOUT_S if late else carrier.pinged_at + ANSWER_TIMEOUT_S)
+    return SupervisorSilence(
+        ended_supervisors=ended,
+        silent_supervisors=silent,
         awaits_answer=carrier.owes_answer and not late,
-        judge_at=min(times, default=None),
-        asked=asked,
+        next_check_at=min(times, default=None),
+        last_ping=asked,
     )
 
 
-_REPORTING: Final = frozenset({ActorState.STARTING, ActorState.RUNNING, ActorState.STOPPING})
+_REPORTING_STATES: Final = frozenset({ActorState.STARTING, ActorState.RUNNING, ActorState.STOPPING})

@@ -10,80 +10,80 @@ from typing import Any, Final
 
 from quaestor_actors.core.location import ClientTls, join_address, split_address
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
-from quaestor_actors.core.xds.names import CERTIFICATES
+from quaestor_actors.core.xds.names import CERTIFICATE_PROVIDER
 
-VARIABLE: Final = "GRPC_XDS_BOOTSTRAP_CONFIG"
+BOOTSTRAP_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP_CONFIG"
 """The variable in which gRPC expects the bootstrap."""
-FILE_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP"
-"""The one that names a file with it, and comes first."""
+BOOTSTRAP_FILE_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP"
+"""The variable that names a file with the bootstrap. It takes precedence."""
 
-_EVERY_INTERFACE = frozenset({"0.0.0.0", "::"})  # noqa: S104 - nothing is bound
+_WILDCARD_ADDRESSES = frozenset({"0.0.0.0", "::"})  # noqa: S104 - nothing is bound
 _IPV4 = 4
-_RENEWAL = "600s"
-"""How often clients read their certificates again. Node.js fails without a value."""
+_CERTIFICATE_REFRESH_INTERVAL = "600s"
+"""The interval at which clients read their certificates again. Node.js fails without a value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ControlPlane:
+class ControlPlaneTarget:
     """The control plane as a client sees it. All files are on the client's machine."""
 
     servers: tuple[str, ...]
     """`HOST:PORT` of each balancer, the nearest first. A client uses the first one that it reaches."""
     has_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
-    """For connections to the balancers."""
-    tls_of_services: ClientTls = field(default_factory=ClientTls)
+    """The TLS settings for connections to the balancers."""
+    service_tls: ClientTls = field(default_factory=ClientTls)
     cluster: str
     node: str = ""
-    """The name of the client in `quaestor xds`; for all members of a host what follows their own names: `@a3`."""
+    """The client's name in `quaestor xds`; for the members of a host, the suffix of their names: `@a3`."""
 
 
-def control_plane(
+def build_control_plane_target(
     spec: ClusterSpec,
     balancer: BalancerSpec,
     xds: XdsSpec,
     *,
     system_roots: Callable[[], str | None],
     own: ClientTls | None = None,
-) -> ControlPlane:
+) -> ControlPlaneTarget:
     """Return the control plane for clients on this host.
 
     Args:
         spec: the specification of the cluster.
         balancer: its balancer.
         xds: where that serves xDS.
-        system_roots: returns the file with the authorities that the system trusts.
-        own: the files that the client has; None: only the authorities that the specification names.
+        system_roots: returns the file with the CAs that the system trusts.
+        own: the files that the client has; None: only the CAs that the specification names.
     """
     own = ClientTls() if own is None else own
-    named = own.ca_certificate_file or next(iter(authorities_of_services(spec)), balancer.ca_certificate_file)
-    if named is None and any(agents_with_tls(spec)):
+    named = own.ca_certificate_file or next(iter(list_service_ca_files(spec)), balancer.ca_certificate_file)
+    if named is None and any(list_tls_agents(spec)):
         # gRPC needs the name of a file for services, though not for the control plane.
         named = system_roots()
-    return ControlPlane(
-        servers=_servers_of(spec, balancer, xds.port),
+    return ControlPlaneTarget(
+        servers=_list_control_plane_addresses(spec, balancer, xds.port),
         has_tls=balancer.certificate is not None,
         tls=replace(own, ca_certificate_file=own.ca_certificate_file or balancer.ca_certificate_file),
-        tls_of_services=replace(own, ca_certificate_file=named),
+        service_tls=replace(own, ca_certificate_file=named),
         cluster=spec.name,
     )
 
 
-def agents_with_tls(spec: ClusterSpec) -> Iterable[AgentSpec]:
+def list_tls_agents(spec: ClusterSpec) -> Iterable[AgentSpec]:
     """Return the agents whose services clients reach by TLS."""
     balanced = () if spec.balancer is None else spec.balancer.agents
     return [agent for agent in (*spec.agents, *spec.static_agents, *balanced) if agent.use_tls]
 
 
-def authorities_of_services(spec: ClusterSpec) -> list[str | None]:
-    """Return the files with the authorities of the services; None stands for those that the system trusts."""
-    return list(dict.fromkeys(agent.tls.ca_certificate_file for agent in agents_with_tls(spec)))
+def list_service_ca_files(spec: ClusterSpec) -> list[str | None]:
+    """Return the CA files of the services; None stands for the CAs that the system trusts."""
+    return list(dict.fromkeys(agent.tls.ca_certificate_file for agent in list_tls_agents(spec)))
 
 
-def _servers_of(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[str, ...]:
+def _list_control_plane_addresses(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[str, ...]:
     """Return the addresses of a cluster's control planes, that of this host first."""
     name = balancer.host_name
-    is_everywhere = name in _EVERY_INTERFACE
+    is_everywhere = name in _WILDCARD_ADDRESSES
     own = next((host for host in spec.hosts if host.name == spec.host), None)
     if own is None or not (is_everywhere or name == own.address):
         return (join_address("localhost" if is_everywhere else name, port),)
@@ -92,7 +92,7 @@ def _servers_of(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[s
     return tuple(join_address(host.address, port) for host in (own, *others))
 
 
-def join_servers(plane: ControlPlane) -> str | None:
+def join_servers(plane: ControlPlaneTarget) -> str | None:
     """Return one target with the addresses of all balancers; None: gRPC has no such form for them.
 
     A running client of gRPC never leaves an entry of its bootstrap, but it does try all addresses of that entry.
@@ -110,7 +110,7 @@ def join_servers(plane: ControlPlane) -> str | None:
     return f"ipv6:{','.join(join_address(*each) for each in mapped)}"
 
 
-def grpc_bootstrap(plane: ControlPlane, *, joins_servers: bool = False) -> dict[str, Any]:
+def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = False) -> dict[str, Any]:
     """Return the bootstrap of a gRPC client: https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md.
 
     Args:
@@ -119,9 +119,12 @@ def grpc_bootstrap(plane: ControlPlane, *, joins_servers: bool = False) -> dict[
     """
     credentials: dict[str, Any] = {"type": "insecure"}
     if plane.has_tls:
-        credentials = {"type": "tls", "config": _files(plane.tls)}
-    of_services = _files(plane.tls_of_services)
-    provider = {"plugin_name": "file_watcher", "config": {**of_services, "refresh_interval": _RENEWAL}}
+        credentials = {"type": "tls", "config": _collect_tls_files(plane.tls)}
+    of_services = _collect_tls_files(plane.service_tls)
+    provider = {
+        "plugin_name": "file_watcher",
+        "config": {**of_services, "refresh_interval": _CERTIFICATE_REFRESH_INTERVAL},
+    }
     # Clients of before 2022 need the feature.
     servers = [
         {"server_uri": server, "channel_creds": [credentials], "server_features": ["xds_v3"]}
@@ -134,16 +137,20 @@ def grpc_bootstrap(plane: ControlPlane, *, joins_servers: bool = False) -> dict[
         "xds_servers": servers,
         # Node.js fails without a locality, and is content with an empty one.
         "node": {"id": plane.node, "cluster": plane.cluster, "locality": {}},
-        **({"certificate_providers": {CERTIFICATES: provider}} if of_services else {}),
+        **({"certificate_providers": {CERTIFICATE_PROVIDER: provider}} if of_services else {}),
     }
 
 
-def variable_of(plane: ControlPlane, member: str) -> dict[str, str]:
+def build_bootstrap_variable(plane: ControlPlaneTarget, member: str) -> dict[str, str]:
     """Return the variable with which the clients in a member find the control plane, in any language."""
-    return {VARIABLE: json.dumps(grpc_bootstrap(replace(plane, node=f"{member}{plane.node}")), separators=(",", ":"))}
+    return {
+        BOOTSTRAP_VARIABLE: json.dumps(
+            build_grpc_bootstrap(replace(plane, node=f"{member}{plane.node}")), separators=(",", ":")
+        )
+    }
 
 
-def _files(tls: ClientTls) -> dict[str, str]:
+def _collect_tls_files(tls: ClientTls) -> dict[str, str]:
     files = {
         "ca_certificate_file": tls.ca_certificate_file,
         "certificate_file": tls.client_certificate,

@@ -6,28 +6,28 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.localities import Service, index_by_locality
+from quaestor_actors.core.xds.localities import XdsService, index_by_locality
 
 MAX_CALLS = 1_000_000
-"""No client makes more calls to one member in one interval. A larger number is ignored."""
+"""The most calls that a client makes to one member in one interval. A larger number is ignored."""
 
 MAX_LOCALITIES = 10_000
-"""So many localities with open calls are remembered for one client."""
+"""The most localities with open calls that are remembered for one client."""
 
 
 class LocalityCalls(NamedTuple):
     """A client's calls to one locality since its last report."""
 
     locality: str
-    succeeded: int
-    failed: int
-    running: int
-    issued: int = 0
+    succeeded_calls: int
+    failed_calls: int
+    running_calls: int
+    issued_calls: int = 0
 
 
-class AbandonedCalls:
+class AbandonedCallDetector:
     """Finds the calls that one Envoy has issued and never reports as ended: their callers have left.
 
     A caller whose deadline passes leaves, so a member that hangs has no other errors.
@@ -35,18 +35,18 @@ class AbandonedCalls:
 
     def __init__(self) -> None:
         """Start before the first report."""
-        self._open: dict[tuple[str, str], tuple[int, int]] = {}
-        """By service and locality: the calls without an end, and how many of them did not run at the last report."""
+        self._unended_calls: dict[tuple[str, str], tuple[int, int]] = {}
+        """The calls without an end, and how many of them did not run at the last report, by service and locality."""
 
-    def add_to(self, report: Mapping[str, Sequence[LocalityCalls]]) -> dict[str, list[LocalityCalls]]:
+    def add_abandoned_calls(self, report: Mapping[str, Sequence[LocalityCalls]]) -> dict[str, list[LocalityCalls]]:
         """Return a report, by service, with the abandoned calls as further failures."""
         completed = {name: list(localities) for name, localities in report.items()}
         growth, running = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
         for name, localities in report.items():
             for each in localities:
-                growth[name, each.locality] += each.issued - each.succeeded - each.failed
-                running[name, each.locality] += each.running
-        before, self._open = self._open, {}
+                growth[name, each.locality] += each.issued_calls - each.succeeded_calls - each.failed_calls
+                running[name, each.locality] += each.running_calls
+        before, self._unended_calls = self._unended_calls, {}
         for key in growth.keys() | before.keys():
             unended, missed = before.get(key, (0, 0))
             unended = max(unended + growth[key], running[key])
@@ -54,17 +54,17 @@ class AbandonedCalls:
             abandoned = min(unended - running[key], missed)
             if abandoned:
                 completed.setdefault(key[0], []).append(LocalityCalls(key[1], 0, abandoned, 0))
-            if unended > abandoned and len(self._open) < MAX_LOCALITIES:
-                self._open[key] = unended - abandoned, unended - abandoned - running[key]
+            if unended > abandoned and len(self._unended_calls) < MAX_LOCALITIES:
+                self._unended_calls[key] = unended - abandoned, unended - abandoned - running[key]
         return completed
 
 
 def attribute_calls(
-    service: Service, reported: Iterable[LocalityCalls]
-) -> tuple[dict[Location, Calls], dict[Location, int]]:
+    service: XdsService, reported: Iterable[LocalityCalls]
+) -> tuple[dict[Location, CallCounts], dict[Location, int]]:
     """Return the ended and the running calls of the members that do not count their own."""
     members = index_by_locality(service)
-    ended: dict[Location, Calls] = {}
+    ended: dict[Location, CallCounts] = {}
     running: dict[Location, int] = {}
     for each in reported:
         member = members.get(each.locality)
@@ -72,9 +72,11 @@ def attribute_calls(
             continue
         # Envoy names a locality twice if its priority has changed.
         location = member.location
-        calls = ended.get(location, Calls()).plus(Calls(each.succeeded + each.failed, each.failed))
+        calls = ended.get(location, CallCounts()).add(
+            CallCounts(each.succeeded_calls + each.failed_calls, each.failed_calls)
+        )
         if 0 < calls.ended <= MAX_CALLS:
             ended[location] = calls
-        if 0 < (count := running.get(location, 0) + each.running) <= MAX_CALLS:
+        if 0 < (count := running.get(location, 0) + each.running_calls) <= MAX_CALLS:
             running[location] = count
     return ended, running

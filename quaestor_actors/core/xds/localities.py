@@ -1,7 +1,7 @@
 """How clients spread their calls: by a policy, over members that belong to localities with weights.
 
 gRPC's round robin ignores the weight of a single endpoint, but every client heeds the weight of a locality, and chooses
-one at random for each call. So members of equal weight share a locality, in which clients take turns. Members that
+one at random for each call. So members of equal weight share a locality, in which clients use round robin. Members that
 report ORCA share one, too, in which clients with `client_side_weighted_round_robin` weigh them.
 
 Clients report their calls by locality. So a member that does not count its own failures has a locality to itself.
@@ -17,50 +17,50 @@ from enum import Enum, auto
 
 from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.spec import ServiceSpec
-from quaestor_actors.core.xds.user_agents import Dialect
+from quaestor_actors.core.xds.user_agents import ClientDialect
 
-_UNIT = 100
+_BASE_WEIGHT = 100
 """The weight of the weakest member with a full share. Weights are whole numbers, so this is how exact they are."""
 
-_MAX_RATIO = 1_000
-"""The largest weight by the smallest. The sum over all members must fit into 32 bits."""
+_MAX_WEIGHT_RATIO = 1_000
+"""The highest ratio of the largest weight to the smallest. The sum over all members must fit into 32 bits."""
 
-MEASURED = "measured"
-"""The name of the locality whose members the clients weigh."""
+ORCA_LOCALITY = "measured"
+"""The name of the locality whose members the clients weigh by ORCA reports."""
 
 
-class Policy(Enum):
+class XdsBalancingPolicy(Enum):
     """How a client chooses a member."""
 
     LEAST_REQUEST = auto()
-    """By its own running calls if it can, else in turns. Only Envoy heeds weights with it."""
+    """By the client's own running calls if it can, else round robin. Only Envoy heeds weights with it."""
     BY_LOCALITY = auto()
-    """A locality by its weight, and there a member by ORCA if it can, else in turns."""
+    """A locality by its weight, and there a member by ORCA if the client can, else round robin."""
     RING_HASH = auto()
     """By the call's affinity key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class XdsEndpoint:
     """One address at which a service can be called."""
 
     location: Location
     address: str
-    """An IP address: EDS knows no names."""
+    """The member's IP address. EDS knows no names."""
     host: str
-    """Its machine, as `same_host.host_of` names it."""
+    """The member's machine, as `same_host.identify_host` names it."""
     weight: float | None
-    """Its part of the calls, compared with the other members; above 0. None: it is not known, so the mean counts."""
+    """The member's part of the calls, relative to the others; above 0. None: unknown, so the mean counts."""
     orca_weight: float | None = None
-    """A factor for that mean, from the ORCA reports that the balancer reads."""
+    """A factor for the mean weight, from the ORCA reports that the balancer reads."""
     share: float = 1.0
-    """How much of its part it gets at present. 0: it is ejected."""
+    """The fraction of its weight that the member gets now; 0: it is ejected."""
     reports_orca: bool = False
     counts_failures: bool = False
 
     @property
     def own_locality(self) -> str:
-        """The name of its locality if it has one to itself."""
+        """The name of the member's locality if it has one to itself."""
         return join_address(self.address, self.location.port)
 
 
@@ -69,26 +69,26 @@ class ServiceTls:
     """How clients connect to the members of a service by TLS."""
 
     host_names: tuple[str, ...]
-    """The certificate of a member is for one of them."""
+    """The host names; the certificate of a member is for one of them."""
     asks_for_certificate: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Service:
+class XdsService:
     """A service, as clients find it."""
 
     spec: ServiceSpec
-    members: tuple[Member, ...] = ()
+    members: tuple[XdsEndpoint, ...] = ()
     tls: ServiceTls | None = None
-    """None: plain text."""
-    is_measured: bool = False
-    """Some members report ORCA, and may share a locality."""
-    needs_reports: bool = False
-    """Some members do not count their own failures, so clients have to."""
-    preferring_hosts: frozenset[str] = frozenset()
-    """The hosts whose clients call only the members there."""
-    is_unfinished: bool = False
-    """Its members have no addresses yet."""
+    """The TLS settings; None: clients connect in plain text."""
+    has_orca_members: bool = False
+    """Whether some members report ORCA, and may share a locality."""
+    needs_call_reports: bool = False
+    """Whether some members do not count their own failures, so that clients have to."""
+    hosts_preferring_local: frozenset[str] = frozenset()
+    """The hosts whose clients call only the members on the same host."""
+    is_awaiting_addresses: bool = False
+    """Whether the service's members have no addresses yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,21 +98,23 @@ class Locality:
     name: str
     weight: int
     members: tuple[tuple[str, int], ...]
-    """Their addresses and ports, sorted."""
+    """The addresses and ports of the members, sorted."""
     priority: int = 0
-    """Clients use 1 only while they reach no member with 0."""
+    """The priority, 0 or 1. Clients use priority 1 only while they reach no member with priority 0."""
 
 
-def choose_policy(service: Service, dialect: Dialect) -> Policy:
+def choose_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:
     """Return the policy for one kind of client. Envoy's does not follow the weights: it reconnects at each change."""
     if service.spec.affinity_key is not None:
-        return Policy.RING_HASH
-    if service.is_measured or (not dialect.is_envoy and len(set(_weights(service).values())) > 1):
-        return Policy.BY_LOCALITY
-    return Policy.LEAST_REQUEST
+        return XdsBalancingPolicy.RING_HASH
+    if service.has_orca_members or (not dialect.is_envoy and len(set(_compute_weights(service).values())) > 1):
+        return XdsBalancingPolicy.BY_LOCALITY
+    return XdsBalancingPolicy.LEAST_REQUEST
 
 
-def localities(service: Service, dialect: Dialect, *, preferred_host: str | None = None) -> tuple[Locality, ...]:
+def build_localities(
+    service: XdsService, dialect: ClientDialect, *, preferred_host: str | None = None
+) -> tuple[Locality, ...]:
     """Return the localities for one kind of client, sorted.
 
     Args:
@@ -121,13 +123,13 @@ def localities(service: Service, dialect: Dialect, *, preferred_host: str | None
         preferred_host: The members there come first; None: all are alike.
     """
     found = defaultdict[tuple[int, str], list[tuple[tuple[str, int], int]]](list)
-    for member, weight in _weights(service).items():
+    for member, weight in _compute_weights(service).items():
         priority = int(preferred_host not in {None, member.host})
         # On a ring, gRPC gives each member the weight of its whole locality.
         if not member.counts_failures or member.share < 1 or service.spec.affinity_key is not None:
             name = member.own_locality
         else:
-            name = MEASURED if dialect.weighs_itself and member.reports_orca else f"weight-{weight}"
+            name = ORCA_LOCALITY if dialect.supports_client_side_wrr and member.reports_orca else f"weight-{weight}"
             name += "-elsewhere" * priority
         found[priority, name].append(((member.address, member.location.port), weight))
     return tuple(
@@ -141,24 +143,24 @@ def localities(service: Service, dialect: Dialect, *, preferred_host: str | None
     )
 
 
-def index_by_locality(service: Service) -> Mapping[str, Member]:
+def index_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
     """Return the members by `own_locality`. Clients refuse an address that comes twice, so the first one counts."""
     return {member.own_locality: member for member in reversed(service.members)}
 
 
-def _weights(service: Service) -> dict[Member, int]:
+def _compute_weights(service: XdsService) -> dict[XdsEndpoint, int]:
     """Return the members that get calls, with their weights."""
     members = index_by_locality(service).values()
     # Ejected members are better than none.
     shares = {member: member.share for member in members if member.share} or dict.fromkeys(members, 1.0)
     if service.spec.affinity_key is not None:
         # Each change of a weight would move keys.
-        return {member: max(1, round(_UNIT * share)) for member, share in shares.items()}
+        return {member: max(1, round(_BASE_WEIGHT * share)) for member, share in shares.items()}
     known = [member.weight for member in shares if member.weight is not None] or [1.0]
     mean = sum(known) / len(known)
     weights = {member: member.weight or mean * (member.orca_weight or 1.0) for member in shares}
     least = min(weights.values(), default=1.0)
     return {
-        member: max(1, round(_UNIT * share * min(weights[member] / least, _MAX_RATIO)))
+        member: max(1, round(_BASE_WEIGHT * share * min(weights[member] / least, _MAX_WEIGHT_RATIO)))
         for member, share in shares.items()
     }

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-CERTIFICATES = "quaestor"
+CERTIFICATE_PROVIDER = "quaestor"
 """The certificate provider in the bootstrap of gRPC clients. Clusters of services with TLS name it."""
 
-AUTHORITIES = "quaestor-authorities"
-"""In Envoy's bootstrap, the secret with the authorities of the services. The one with Envoy's own certificate is named
-like the provider of the others."""
+CA_SECRET_NAME = "quaestor-authorities"  # noqa: S105 - a name
+"""The name of the secret with the services' CAs in Envoy's bootstrap.
+
+The secret with Envoy's own certificate is named like the certificate provider of the other clients.
+"""
 
 
-def resource_name(scope: str, service_name: str) -> str:
+def build_resource_name(scope: str, service_name: str) -> str:
     """Return the name by which clients ask for a service."""
     return f"{scope}/{service_name}" if scope or "/" in service_name else service_name

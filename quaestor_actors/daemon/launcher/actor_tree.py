@@ -1,4 +1,4 @@
-"""The two processes of an actor tree that the guardian watches: the actor system's administrator and the root actor."""
+"""The two processes of an actor tree that the launcher watches: the system's administrator and the root actor."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quaestor_actors.daemon.launcher.admin_record import AdminRecord
 from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import actor_system
-from quaestor_actors.transport.actor_system import Connection, format_address
+from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
 from quaestor_actors.util import system_calls
 
 EXIT_DEADLINE_S = 2.0
@@ -24,23 +24,23 @@ EXIT_DEADLINE_S = 2.0
 class ActorTree:
     """A running actor system, and its root actor as soon as `start_root` has created it."""
 
-    def __init__(self, system: ActorSystem, admin: WatchedProcess) -> None:
+    def __init__(self, system: ActorSystem, admin_process: WatchedProcess) -> None:
         """Take a system that this process has started."""
         self._system = system
-        self._admin = admin
-        self._root: WatchedProcess | None = None
-        self.connection = Connection(system)
+        self._admin_process = admin_process
+        self._root_process: WatchedProcess | None = None
+        self.connection = ActorSystemConnection(system)
 
     @property
-    def admin(self) -> ProcessId:
+    def admin_process(self) -> ProcessId:
         """The administrator's process."""
-        return self._admin.process
+        return self._admin_process.process
 
     @property
-    def root(self) -> ProcessId:
+    def root_process(self) -> ProcessId:
         """The root actor's process."""
-        assert self._root is not None  # noqa: S101 - `start_root` has set it
-        return self._root.process
+        assert self._root_process is not None  # noqa: S101 - `start_root` has set it
+        return self._root_process.process
 
     @property
     def root_address(self) -> str:
@@ -49,8 +49,8 @@ class ActorTree:
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """Descriptors that are readable when one of the two processes has ended."""
-        return tuple(each.pidfd for each in (self._admin, self._root) if each is not None)
+        """The descriptors that are readable when one of the two processes has ended."""
+        return tuple(each.pidfd for each in (self._admin_process, self._root_process) if each is not None)
 
     def start_root(self, *messages: object) -> None:
         """Create the root actor, and send it its first messages.
@@ -59,93 +59,93 @@ class ActorTree:
             NotRunningError: the actor system has ended, or does not answer.
             OperationError: the root actor has ended already.
         """
-        self._root_address = self.connection.create(RootSupervisor)
-        self._root = _only_child(self._admin)
+        self._root_address = self.connection.create_actor(RootSupervisor)
+        self._root_process = _watch_only_child(self._admin_process)
         for message in messages:
             self.connection.send(self._root_address, message)
 
-    def correct_root(self, pid: int) -> bool:
+    def rewatch_root(self, pid: int) -> bool:
         """Watch the process that the root actor names as its own; return whether it lives."""
-        if self._root is not None and self._root.process.pid != pid:
-            processes.forget(self._root)
-            self._root = processes.watch_pid(pid)
-        return self._root is not None
+        if self._root_process is not None and self._root_process.process.pid != pid:
+            processes.forget(self._root_process)
+            self._root_process = processes.watch_pid(pid)
+        return self._root_process is not None
 
     def send(self, message: object) -> None:
         """Send a message to the root actor. If the actor has ended, its descriptor in `fds` is readable."""
         with contextlib.suppress(NotRunningError):
             self.connection.send(self._root_address, message)
 
-    def begin_to_send(self, message: object) -> None:
+    def send_without_waiting(self, message: object) -> None:
         """Send a message to the root actor without waiting for it: it may hang."""
-        self.connection.begin_to_send(self._root_address, message)
+        self.connection.start_send(self._root_address, message)
 
-    def ask_admin(self) -> None:
+    def ping_admin(self) -> None:
         """Send the administrator a message without waiting for it."""
-        self.connection.begin_to_ask_admin()
+        self.connection.start_admin_ping()
 
     @property
     def awaits_admin(self) -> bool:
         """Whether the administrator has not taken a message yet."""
-        return self.connection.awaits_admin
+        return self.connection.is_admin_send_pending
 
-    def ended(self, ready: tuple[int, ...]) -> str | None:
+    def find_ended_process(self, ready: tuple[int, ...]) -> str | None:
         """Return the name of the process whose end made one of these descriptors readable; None if there is none."""
-        if self._admin.pidfd in ready:
+        if self._admin_process.pidfd in ready:
             return "actor system"
-        if self._root is not None and self._root.pidfd in ready:
+        if self._root_process is not None and self._root_process.pidfd in ready:
             return "root actor"
         return None
 
-    def end(self, *, orderly: bool) -> None:
+    def end(self, *, graceful: bool) -> None:
         """End the actor system with all its actors; the connection stays open."""
-        if self._root is not None:
-            processes.forget(self._root)
-            self._root = None
-        if orderly:
+        if self._root_process is not None:
+            processes.forget(self._root_process)
+            self._root_process = None
+        if graceful:
             self._system.shutdown()
-        kill_and_wait(self._admin)
+        kill_and_wait(self._admin_process)
 
 
 def start_tree(record: AdminRecord, port: int, *, peers: tuple[str, ...], host: str, logs: Path) -> ActorTree:
     """Start an actor system, still without its root actor.
 
     Args:
-        record: The administrator signs in there.
+        record: The record in which the administrator registers.
         port: The administrator's port.
         peers: The administrators of the other hosts, each as `host:port`.
         host: The name of this host among them.
-        logs: The folder of the actor system's log.
+        logs: The directory of the actor system's log.
 
     Raises:
         OperationError: the actor system did not start.
     """
-    record.expect()
+    record.expect_next_admin()
     try:
         system = actor_system.start_system(port, peers=peers, host=host)
     except OperationError:
         # The administrator may have started all the same, and too late.
-        if (late := record.dismiss()) is not None and (watched := processes.watch(late)) is not None:
+        if (late := record.dismiss_admin()) is not None and (watched := processes.watch(late)) is not None:
             kill_and_wait(watched)
         raise
     process = record.process
-    admin = None if process is None else processes.watch(process)
-    if admin is None:
+    admin_process = None if process is None else processes.watch(process)
+    if admin_process is None:
         raise OperationError(f"the actor system ended while it was starting; its log is in {logs}")
-    return ActorTree(system, admin)
+    return ActorTree(system, admin_process)
 
 
 def kill_and_wait(watched: WatchedProcess) -> None:
     """Kill a process that had its chance to end by itself, and wait until it has ended."""
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, signal.SIGKILL)
-    processes.wait(watched, timeout_s=EXIT_DEADLINE_S)
+    processes.wait_for_exit(watched, timeout_s=EXIT_DEADLINE_S)
     processes.forget(watched)
 
 
-def _only_child(admin: WatchedProcess) -> WatchedProcess:
+def _watch_only_child(admin_process: WatchedProcess) -> WatchedProcess:
     """Return the process of the actor that the administrator has just created."""
-    pid = admin.process.pid
+    pid = admin_process.process.pid
     try:
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split()
     except (FileNotFoundError, ProcessLookupError):

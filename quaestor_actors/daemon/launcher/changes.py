@@ -1,6 +1,6 @@
-"""The configurations of a running cluster: one is in force, the next one may be on trial, and a failed one goes back.
+"""The configurations of a running cluster: one is in force, the next may be on trial, and a failed one is undone.
 
-The launcher notes each of them in the history, so its successor goes on from there if it is killed.
+The launcher records each of them in the history, so its successor continues from there if it is killed.
 """
 
 from __future__ import annotations
@@ -11,482 +11,558 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import ConfigurationView
-from quaestor_actors.adapters.machine.user_name import user_name
+from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.history import NAME, History
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.conflicts import list_ports
-from quaestor_actors.core.changes.history import Entry, Past, Result
-from quaestor_actors.core.changes.planning import Planned, RunningMember, plan_steps
-from quaestor_actors.core.changes.verdict import Canary, Change, ChangeStep, StepKind, Verdict
+from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_steps
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeVerdict, ConfigurationChange, StepKind
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.hosts.selector import named
+from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
 from quaestor_actors.errors import OperationError
 
 LAUNCHED = "launched"
 
-ReadFormer = Callable[[Configuration], ClusterSpec | None]
-"""Reads a configuration of the history; returns None if it cannot be used any more."""
+ReadPreviousSpec = Callable[[Configuration], ClusterSpec | None]
+"""A function that reads a configuration of the history; it returns None if that cannot be used any more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wish:
-    """Who wants a configuration, and how it came."""
+class ChangeRequest:
+    """The request for a configuration: who wants it, and how it arrived."""
 
     by: str
     how: str
     canary: Canary | None = None
     is_rollback: bool = False
-    """It comes from the history, and not from the files."""
+    """Whether the configuration comes from the history, and not from the files."""
     was_good: bool = False
-    """It has passed its trial once, so its one-off steps have completed."""
+    """Whether the configuration has passed its trial once, so that its one-off steps have completed."""
 
 
-def _out_of_force(past: Past) -> Entry | None:
-    """Return the configuration of the files, if it has failed or a person has gone back from it."""
+def _find_set_aside_entry(past: ConfigurationHistory) -> HistoryEntry | None:
+    """Return the history entry of the files, if it has failed or an operator has rolled it back."""
     latest = past.entries[-1]
     if latest.set_aside is not None:
-        return past.entry(latest.set_aside)
+        return past.find_entry(latest.set_aside)
     return None if latest is past.in_force else latest
 
 
-def _plan_unseen(former: ClusterSpec | None, spec: ClusterSpec, unfinished: ClusterSpec | None = None) -> Planned:
-    """Return the plan of a launcher that has heard nothing of its members yet; they may run an unfinished change."""
-    if former is None:
-        return Planned(plan=plan.Plan())
+def _plan_without_member_reports(
+    previous: ClusterSpec | None, spec: ClusterSpec, unfinished: ClusterSpec | None = None
+) -> PlannedChange:
+    """Return the plan of a launcher that has no reports of its members yet; they may run an unfinished change."""
+    if previous is None:
+        return PlannedChange(plan=plan.ChangePlan())
     ports = {} if unfinished is None else list_ports(unfinished.agents)
-    return plan_steps(former, spec, {name: RunningMember(port=port) for name, port in ports.items()})
+    return plan_steps(previous, spec, {name: RunningMember(port=port) for name, port in ports.items()})
 
 
-def _describe(planned: Planned) -> tuple[str, ...]:
-    return tuple(map(str, plan.summed_up(planned.plan.actions)))
+def _describe_actions(planned: PlannedChange) -> tuple[str, ...]:
+    return tuple(map(str, plan.summarize_actions(planned.plan.actions)))
 
 
-class Changes:
-    """The history of one cluster, with the specifications that the launcher needs of it."""
+class ConfigurationTracker:
+    """Tracks a cluster's configurations in its history, with the specifications that the launcher needs."""
 
     def __init__(
-        self, logs: Path, say: Callable[[str], None], *, runtime: Path | None = None, lasting: Path | None = None
+        self,
+        logs: Path,
+        print_line: Callable[[str], None],
+        *,
+        runtime: Path | None = None,
+        persistent_directory: Path | None = None,
     ) -> None:
-        """Read nothing yet.
+        """Store the directories; nothing is read yet.
 
         Args:
             logs: the cluster's log directory.
-            say: gets a line for the user.
+            print_line: gets a line for the user.
             runtime: the cluster's runtime directory, which keeps secrets; None: none are kept.
-            lasting: the directory that keeps secrets over a boot; None: there is none.
+            persistent_directory: the directory that keeps secrets over a boot; None: there is none.
         """
-        self._runtime = runtime
-        self._lasting = lasting
-        self._secret_files: kept_secrets.Files = {}
-        self._history = History(logs / NAME, runtime=runtime)
-        self._say = say
-        self._fault = ""
-        self._entry: Entry | None = None
-        """The last configuration; None: the cluster has no files."""
-        self._last_before = 0
+        self._runtime_directory = runtime
+        self._persistent_directory = persistent_directory
+        self._secret_files: kept_secrets.SecretFiles = {}
+        self._history = HistoryStore(logs / HISTORY_DIRECTORY_NAME, runtime=runtime)
+        self._print_line = print_line
+        self._last_history_error = ""
+        self._latest_entry: HistoryEntry | None = None
+        """The history entry of the last configuration; None: the cluster has no files."""
+        self._last_number_before_launch = 0
         """The number of the last configuration before this launcher."""
-        self._good: ClusterSpec | None = None
+        self._last_good_spec: ClusterSpec | None = None
         """The last good specification, as its files have it."""
-        self._good_entry: Entry | None = None
-        self._aside: Entry | None = None
-        """The configuration of the files, if it has failed or a person has gone back from it; None: it is in force."""
-        self.change: Change | None = None
+        self._last_good_entry: HistoryEntry | None = None
+        self._set_aside_entry: HistoryEntry | None = None
+        """The entry of the files, if it has failed or an operator has rolled it back; None: it is in force."""
+        self.change: ConfigurationChange | None = None
         """The change that is on trial; None: the specification in force is good."""
-        self.differs = ""
+        self.difference_reason = ""
         """Why the files are not in force; empty: they are."""
 
     @property
-    def _entry_in_force(self) -> Entry | None:
+    def _entry_in_force(self) -> HistoryEntry | None:
         """The configuration with which the cluster runs; None: there is none, or not all members have it."""
-        if self._entry is None or self._entry.result in {Result.TRIAL, Result.CANARY, Result.GOOD}:
-            return self._entry
-        return None if self._entry.result is Result.PAUSED else self._good_entry
+        if self._latest_entry is None or self._latest_entry.result in {
+            ConfigurationOutcome.TRIAL,
+            ConfigurationOutcome.CANARY,
+            ConfigurationOutcome.GOOD,
+        }:
+            return self._latest_entry
+        return None if self._latest_entry.result is ConfigurationOutcome.PAUSED else self._last_good_entry
 
-    def _read(self) -> Past:
+    def _read_history(self) -> ConfigurationHistory:
         """Return the history, with the secrets that are still kept."""
-        past, runtime = self._history.read(), self._runtime
+        past, runtime = self._history.read(), self._runtime_directory
         if runtime is None:
             return past
         entries = (
-            replace(each, configuration=kept_secrets.restored(each.configuration, runtime)) for each in past.entries
+            replace(each, configuration=kept_secrets.restore_secrets(each.configuration, runtime))
+            for each in past.entries
         )
         return replace(past, entries=tuple(entries))
 
-    def _keep_secrets(self, spec: ClusterSpec, previous: Entry | None = None) -> None:
-        """Keep the secrets of a configuration, beside those to which a failed change or a rollback goes back.
+    def _store_secrets(self, spec: ClusterSpec, previous: HistoryEntry | None = None) -> None:
+        """Store the secrets of a configuration, in addition to those that a failed change or a rollback returns to.
 
         Those of a failed change and of the previous entry stay, too: they must be masked in their members' output.
         """
-        if self._runtime is None or spec.origin is None:
+        if self._runtime_directory is None or spec.origin is None:
             return
         values = select_secrets({variable for agent in spec.agents for variable in agent.secrets})
-        good = self._good_entry
+        good = self._last_good_entry
         # Without secrets the history is not read.
-        is_needed = good is not None and good.former is not None and (self._runtime / kept_secrets.NAME).is_dir()
-        before = self._history.read().entry(good.former or 0) if good is not None and is_needed else None
-        entries = (good, before, self._aside, previous)
+        is_needed = (
+            good is not None
+            and good.former is not None
+            and (self._runtime_directory / kept_secrets.SECRETS_DIRECTORY_NAME).is_dir()
+        )
+        before = self._history.read().find_entry(good.former or 0) if good is not None and is_needed else None
+        entries = (good, before, self._set_aside_entry, previous)
         needed = {each.configuration.secrets_digest for each in entries if each is not None}
         try:
-            self._secret_files = kept_secrets.keep(spec.origin, values, self._runtime, also=needed)
+            self._secret_files = kept_secrets.save_secrets(
+                spec.origin, values, self._runtime_directory, digests_to_keep=needed
+            )
         except (OSError, OperationError) as error:
-            self._say(f"the secrets cannot be kept, so a rollback will use those of the files: {error}")
+            self._print_line(f"the secrets cannot be kept, so a rollback will use those of the files: {error}")
             return
-        if self._lasting is not None:
+        if self._persistent_directory is not None:
             try:
-                kept_secrets.copy_to_disk(self._secret_files, self._lasting)
+                kept_secrets.copy_to_disk(self._secret_files, self._persistent_directory)
             except (OSError, OperationError) as error:
-                self._say(f"the secrets cannot be kept over a reboot, after which those of the files count: {error}")
+                self._print_line(
+                    f"the secrets cannot be kept over a reboot, after which those of the files count: {error}"
+                )
 
     # The start of the launcher
 
-    def begin(self, spec: ClusterSpec, read_former: ReadFormer, *, has_members: Callable[[], bool]) -> ClusterSpec:
+    def choose_start_spec(
+        self, spec: ClusterSpec, read_previous: ReadPreviousSpec, *, has_members: Callable[[], bool]
+    ) -> ClusterSpec:
         """Return the specification to start with: that of the files, or the one that was in force until now.
 
         Args:
-            spec: that of the files.
-            read_former: reads an earlier one.
-            has_members: returns whether members run on from before, for which the files may be a change.
+            spec: the specification from the files.
+            read_previous: reads an earlier configuration.
+            has_members: returns whether members are still running from before, for which the files may be a change.
         """
         if spec.origin is None:
             return spec
-        if self._runtime is not None and self._lasting is not None:
+        if self._runtime_directory is not None and self._persistent_directory is not None:
             try:
-                kept_secrets.copy_from_disk(self._lasting, self._runtime)
+                kept_secrets.copy_from_disk(self._persistent_directory, self._runtime_directory)
             except (OSError, OperationError) as error:
-                self._say(f"the secrets from before the last boot cannot be used: {error}")
-        past = self._read()
-        for fault in past.unreadable:
-            self._say(f"a part of the history cannot be read: {fault}")
+                self._print_line(f"the secrets from before the last boot cannot be used: {error}")
+        past = self._read_history()
+        for problem in past.unreadable_files:
+            self._print_line(f"a part of the history cannot be read: {problem}")
         latest, in_force = past.entries[-1] if past.entries else None, past.in_force
-        self._last_before = 0 if latest is None else latest.number
+        self._last_number_before_launch = 0 if latest is None else latest.number
         if latest is None or in_force is None:
-            return self._first(spec)
-        former_entry = past.entry(in_force.former or 0)
-        if in_force.configuration.is_like(spec.origin):
-            return self._go_on(in_force, spec, read_former, former_entry)
-        self._aside = _out_of_force(past)
-        if self._aside is not None and self._aside.configuration.is_like(spec.origin):
-            if (former := read_former(in_force.configuration)) is not None:
-                self._go_on(in_force, former, read_former, former_entry)
-                self._entry = latest
-                self._note_difference(latest)
-                self._add_if_secrets_differ(in_force, former)
-                if self.differs:
-                    self._say(self.differs)
-                return former
-            return self._first(spec)
-        return self._start_changed(spec, past, in_force, read_former, has_members=has_members)
+            return self._start_first_configuration(spec)
+        previous_entry = past.find_entry(in_force.former or 0)
+        if in_force.configuration.is_equivalent_to(spec.origin):
+            return self._resume_configuration(in_force, spec, read_previous, previous_entry)
+        self._set_aside_entry = _find_set_aside_entry(past)
+        if self._set_aside_entry is not None and self._set_aside_entry.configuration.is_equivalent_to(spec.origin):
+            if (previous := read_previous(in_force.configuration)) is not None:
+                self._resume_configuration(in_force, previous, read_previous, previous_entry)
+                self._latest_entry = latest
+                self._update_difference_reason(latest)
+                self._add_if_secrets_differ(in_force, previous)
+                if self.difference_reason:
+                    self._print_line(self.difference_reason)
+                return previous
+            return self._start_first_configuration(spec)
+        return self._start_with_changed_files(spec, past, in_force, read_previous, has_members=has_members)
 
     def withdraw_launch(self) -> None:
-        """Remove the entry that `begin` has added, if any: the launcher ends before anything has run with it."""
-        if self._entry is not None and self._entry.number > self._last_before:
+        """Remove the entry that `choose_start_spec` has added, if any: the launcher exits before anything has run."""
+        if self._latest_entry is not None and self._latest_entry.number > self._last_number_before_launch:
             try:
-                self._history.remove(self._entry)
+                self._history.remove_entry(self._latest_entry)
             except OSError as error:
-                self._say(f"configuration {self._entry.number} never ran, but stays in the history: {error}")
+                self._print_line(
+                    f"configuration {self._latest_entry.number} never ran, but stays in the history: {error}"
+                )
 
-    def _first(self, spec: ClusterSpec) -> ClusterSpec:
-        self._add(spec, Wish(by=user_name(), how=LAUNCHED), former=None)
+    def _start_first_configuration(self, spec: ClusterSpec) -> ClusterSpec:
+        self._add_entry(spec, ChangeRequest(by=find_user_name(), how=LAUNCHED), previous_configuration=None)
         return spec
 
-    def _go_on(self, entry: Entry, spec: ClusterSpec, read_former: ReadFormer, former: Entry | None) -> ClusterSpec:
-        """Go on with the configuration of the last launcher, and with its trial if it had not ended."""
-        if spec.origin is not None and spec.origin.is_like(entry.configuration):
+    def _resume_configuration(
+        self, entry: HistoryEntry, spec: ClusterSpec, read_previous: ReadPreviousSpec, previous: HistoryEntry | None
+    ) -> ClusterSpec:
+        """Continue with the configuration of the last launcher, and with its trial if that had not ended."""
+        if spec.origin is not None and spec.origin.is_equivalent_to(entry.configuration):
             # It has all of its secrets, also those that were not kept.
             entry = replace(entry, configuration=spec.origin)
-        self._entry = entry
-        if entry.result is Result.GOOD:
-            self._good, self._good_entry = spec, entry
+        self._latest_entry = entry
+        if entry.result is ConfigurationOutcome.GOOD:
+            self._last_good_spec, self._last_good_entry = spec, entry
         else:
-            self._good_entry = former
-            self._good = None if former is None else read_former(former.configuration)
+            self._last_good_entry = previous
+            self._last_good_spec = None if previous is None else read_previous(previous.configuration)
             # Without steps, nothing would prove a configuration that was launched without a trial.
-            is_untried = entry.how == LAUNCHED and entry.steps == () and entry.result is Result.TRIAL
-            self.change = Change(
+            is_untried = entry.how == LAUNCHED and entry.steps == () and entry.result is ConfigurationOutcome.TRIAL
+            self.change = ConfigurationChange(
                 number=entry.number,
-                former=None if is_untried else self._good,
+                previous_spec=None if is_untried else self._last_good_spec,
                 canary=entry.canary,
-                steps=_plan_unseen(self._good, spec).steps if entry.steps is None else entry.steps,
-                failure=entry.reason if entry.result is Result.PAUSED else "",
+                steps=_plan_without_member_reports(self._last_good_spec, spec).steps
+                if entry.steps is None
+                else entry.steps,
+                failure=entry.reason if entry.result is ConfigurationOutcome.PAUSED else "",
             )
-            self._note_difference(entry)
-        self._keep_secrets(spec)
+            self._update_difference_reason(entry)
+        self._store_secrets(spec)
         return spec
 
-    def _add_if_secrets_differ(self, entry: Entry, spec: ClusterSpec) -> None:
+    def _add_if_secrets_differ(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
         """Begin a new entry if one was read with the current secrets, because its own are gone."""
         if spec.origin is None or spec.origin.secrets_digest == entry.configuration.secrets_digest:
             return
         what = f"configuration {entry.number} with the current secrets, because its own are gone"
-        self._say(f"starting {what}")
-        if self._aside is not None and self._aside.configuration.is_like(spec.origin):
-            self._aside = None
-        trial = self.change or Change(number=entry.number, former=None)
-        wish = Wish(by=user_name(), how=LAUNCHED, canary=trial.canary, is_rollback=self._aside is not None)
-        self._add(spec, wish, former=trial.former, actions=(what,), steps=_plan_unseen(trial.former, spec).steps)
+        self._print_line(f"starting {what}")
+        if self._set_aside_entry is not None and self._set_aside_entry.configuration.is_equivalent_to(spec.origin):
+            self._set_aside_entry = None
+        trial = self.change or ConfigurationChange(number=entry.number, previous_spec=None)
+        request = ChangeRequest(
+            by=find_user_name(), how=LAUNCHED, canary=trial.canary, is_rollback=self._set_aside_entry is not None
+        )
+        self._add_entry(
+            spec,
+            request,
+            previous_configuration=trial.previous_spec,
+            actions=(what,),
+            steps=_plan_without_member_reports(trial.previous_spec, spec).steps,
+        )
 
-    def _start_changed(
+    def _start_with_changed_files(
         self,
         spec: ClusterSpec,
-        past: Past,
-        in_force: Entry,
-        read_former: ReadFormer,
+        past: ConfigurationHistory,
+        in_force: HistoryEntry,
+        read_previous: ReadPreviousSpec,
         *,
         has_members: Callable[[], bool],
     ) -> ClusterSpec:
-        """Start with changed files, as a trial if members run on; without them, if only an operator may apply them."""
+        """Start with changed files, as a trial if members are still running.
+
+        If only an operator may apply the files, start with the configuration in force instead.
+        """
         if spec.apply_changes is ApplyChanges.MANUAL:
-            former = read_former(in_force.configuration)
-            if former is not None and plan.diff(former, spec).refusal is None:
-                self._go_on(in_force, former, read_former, past.entry(in_force.former or 0))
-                self._add_if_secrets_differ(in_force, former)
+            previous = read_previous(in_force.configuration)
+            if previous is not None and plan.build_plan(previous, spec).refusal is None:
+                self._resume_configuration(in_force, previous, read_previous, past.find_entry(in_force.former or 0))
+                self._add_if_secrets_differ(in_force, previous)
                 if spec.origin is not None and not self._is_in_force(spec.origin):
-                    self.keep_files_out()
-                    self._say(self.differs)
-                return former
+                    self.record_unapplied_files()
+                    self._print_line(self.difference_reason)
+                return previous
         is_trial = has_members()
         best = past.last_good or (in_force if is_trial else None)
-        good = None if best is None else read_former(best.configuration)
-        # Without a trial, too, the last good one stays the way back until this one has proven itself.
-        if best is not None and good is not None and (is_trial or plan.diff(spec, good).refusal is None):
-            self._good, self._good_entry = good, self._accepted(best)
-        former = self._good if is_trial else None
-        unfinished = read_former(in_force.configuration) if former is not None and in_force is not best else None
-        planned = _plan_unseen(former, spec, unfinished)
-        wish = Wish(by=user_name(), how=LAUNCHED)
-        self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
+        good = None if best is None else read_previous(best.configuration)
+        # Even without a trial, the last good configuration stays the rollback target until this one has proven itself.
+        if best is not None and good is not None and (is_trial or plan.build_plan(spec, good).refusal is None):
+            self._last_good_spec, self._last_good_entry = good, self._accept_as_good(best)
+        previous = self._last_good_spec if is_trial else None
+        unfinished = read_previous(in_force.configuration) if previous is not None and in_force is not best else None
+        planned = _plan_without_member_reports(previous, spec, unfinished)
+        request = ChangeRequest(by=find_user_name(), how=LAUNCHED)
+        self._add_entry(
+            spec, request, previous_configuration=previous, actions=_describe_actions(planned), steps=planned.steps
+        )
         return spec
 
-    def read_recent(self, read_former: ReadFormer) -> Iterator[ClusterSpec]:
+    def read_recent_specs(self, read_previous: ReadPreviousSpec) -> Iterator[ClusterSpec]:
         """Yield the specifications whose members the last commit or rollback had to stop."""
-        past = self._read()
+        past = self._read_history()
         numbers = {each for entry in past.entries[-2:] for each in (entry.number, entry.former)}
         for entry in past.entries:
-            if entry.number in numbers and (spec := read_former(entry.configuration)) is not None:
+            if entry.number in numbers and (spec := read_previous(entry.configuration)) is not None:
                 yield spec
 
-    def _accepted(self, entry: Entry) -> Entry:
-        """Return an entry as good: if none was proven yet, the one in force is the best that there is."""
-        if entry.result is Result.GOOD:
+    def _accept_as_good(self, entry: HistoryEntry) -> HistoryEntry:
+        """Mark an entry as good and return it: if none was proven yet, the one in force is the best there is."""
+        if entry.result is ConfigurationOutcome.GOOD:
             return entry
-        return self._history.judge(entry, Result.GOOD, "it was not proven yet, but ran when the next one came")
+        return self._history.record_result(
+            entry, ConfigurationOutcome.GOOD, "it was not proven yet, but ran when the next one came"
+        )
 
     # Changes
 
-    def earlier(self, number: int) -> Entry | None:
+    def find_earlier_entry(self, number: int) -> HistoryEntry | None:
         """Return the entry of a number, or for 0 the last good one before the one in force; None: there is none."""
-        past = self._read()
-        return past.entry(number) if number else past.good_before
+        past = self._read_history()
+        return past.find_entry(number) if number else past.previous_good
 
-    def waits(self, spec: ClusterSpec, *, is_asked: bool) -> bool:
+    def must_wait_for_operator(self, spec: ClusterSpec, *, is_requested: bool) -> bool:
         """Return whether changed files have to wait until an operator applies them.
 
         Args:
-            spec: that of the files.
-            is_asked: whether an operator has asked for it.
+            spec: the specification from the files.
+            is_requested: whether an operator has asked for it.
         """
-        if is_asked or self._entry is None or spec.origin is None:
+        if is_requested or self._latest_entry is None or spec.origin is None:
             return False
-        failed = self._entry if self._entry.result is Result.PAUSED else self._aside
-        if failed is not None and failed.configuration.is_like(spec.origin):
+        failed = (
+            self._latest_entry if self._latest_entry.result is ConfigurationOutcome.PAUSED else self._set_aside_entry
+        )
+        if failed is not None and failed.configuration.is_equivalent_to(spec.origin):
             # Only comments have changed.
             return True
-        if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.completes(self._entry.configuration):
+        if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.adds_missing_env_file_to(
+            self._latest_entry.configuration
+        ):
             return False
         if not self._is_in_force(spec.origin):
-            self.keep_files_out()
+            self.record_unapplied_files()
         return True
 
-    def _is_in_force(self, origin: Configuration, *, is_former: bool = False) -> bool:
+    def _is_in_force(self, origin: Configuration, *, is_previous: bool = False) -> bool:
         """Return whether a configuration is in force. If the files have it, nothing differs any more.
 
         Args:
             origin: the configuration.
-            is_former: it comes from the history, and not from the files.
+            is_previous: whether it comes from the history, and not from the files.
         """
         in_force = self._entry_in_force
-        if in_force is None or not in_force.configuration.is_like(origin):
+        if in_force is None or not in_force.configuration.is_equivalent_to(origin):
             return False
-        if not is_former:
-            self._entry, self._aside, self.differs = in_force, None, ""
+        if not is_previous:
+            self._latest_entry, self._set_aside_entry, self.difference_reason = in_force, None, ""
         return True
 
-    def choose_way_back(self, *, serves: bool) -> Change | None:
-        """Return the current change with the specification to which the next one would go back, if that is another.
+    def choose_rollback_target(self, *, is_any_serving: bool) -> ConfigurationChange | None:
+        """Return the current change, with the specification to which the next change would roll back.
 
-        A configuration that was launched without a trial is the way back while any of its members serves.
+        A configuration that was launched without a trial is the rollback target while any of its members serves.
         """
-        if self.change is None or self.change.former is not None or serves:
+        if self.change is None or self.change.previous_spec is not None or is_any_serving:
             return self.change
-        return replace(self.change, former=self._good)
+        return replace(self.change, previous_spec=self._last_good_spec)
 
-    def take(self, spec: ClusterSpec, running: ClusterSpec, wish: Wish, planned: Planned, *, serves: bool) -> bool:
+    def put_on_trial(
+        self,
+        spec: ClusterSpec,
+        running: ClusterSpec,
+        request: ChangeRequest,
+        planned: PlannedChange,
+        *,
+        is_any_serving: bool,
+    ) -> bool:
         """Put a specification on trial; return False if it is in force, or on trial, already.
 
         Args:
-            spec: the new one.
-            running: the current one, as it is scaled.
-            wish: how it came.
+            spec: the new specification.
+            running: the current specification, as it is scaled.
+            request: who wants it, and how it arrived.
             planned: its plan.
-            serves: whether any member serves.
+            is_any_serving: whether any member serves.
         """
-        if spec.origin is not None and self._is_in_force(spec.origin, is_former=wish.is_rollback):
-            if self.change is not None and self._entry is not None and wish.canary not in {None, self.change.canary}:
+        if spec.origin is not None and self._is_in_force(spec.origin, is_previous=request.is_rollback):
+            if (
+                self.change is not None
+                and self._latest_entry is not None
+                and request.canary not in {None, self.change.canary}
+            ):
                 # The files were saved a moment ago, so its trial has begun already.
-                self.change = replace(self.change, canary=wish.canary)
-                self._entry = self._history.limit(self._entry, wish.canary)
+                self.change = replace(self.change, canary=request.canary)
+                self._latest_entry = self._history.record_canary(self._latest_entry, request.canary)
             return False
-        current = self.choose_way_back(serves=serves)
-        if current is not None and current.former is None and self._entry is not None:
-            self._good, self._good_entry = scaling.unscale(running), self._accepted(self._entry)
-        former = running if current is None or current.former is None else current.former
-        self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
+        current = self.choose_rollback_target(is_any_serving=is_any_serving)
+        if current is not None and current.previous_spec is None and self._latest_entry is not None:
+            self._last_good_spec, self._last_good_entry = (
+                scaling.undo_scaling(running),
+                self._accept_as_good(self._latest_entry),
+            )
+        previous = running if current is None or current.previous_spec is None else current.previous_spec
+        self._add_entry(
+            spec, request, previous_configuration=previous, actions=_describe_actions(planned), steps=planned.steps
+        )
         return True
 
-    def _add(
+    def _add_entry(
         self,
         spec: ClusterSpec,
-        wish: Wish,
+        request: ChangeRequest,
         *,
-        former: ClusterSpec | None,
+        previous_configuration: ClusterSpec | None,
         actions: tuple[str, ...] = (),
         steps: tuple[ChangeStep, ...] = (),
     ) -> None:
         if spec.origin is None:
             return
-        previous, before = self._entry, self._aside or self._entry
-        is_set_aside = wish.is_rollback and before is not None and not before.configuration.is_like(spec.origin)
+        previous, before = self._latest_entry, self._set_aside_entry or self._latest_entry
+        is_set_aside = (
+            request.is_rollback and before is not None and not before.configuration.is_equivalent_to(spec.origin)
+        )
         aside = before if is_set_aside else None
-        self._entry = self._history.add(
+        self._latest_entry = self._history.add_entry(
             spec.origin,
-            by=wish.by,
-            how=wish.how,
+            by=request.by,
+            how=request.how,
             actions=actions,
-            canary=wish.canary,
+            canary=request.canary,
             set_aside=None if aside is None else aside.number,
             steps=steps,
         )
-        self._report_fault()
-        self._keep_secrets(spec, previous)
-        self.change = Change(number=self._entry.number, former=former, canary=wish.canary, steps=steps)
-        self._aside = aside
-        self._note_difference(self._entry)
+        self._report_history_error()
+        self._store_secrets(spec, previous)
+        self.change = ConfigurationChange(
+            number=self._latest_entry.number, previous_spec=previous_configuration, canary=request.canary, steps=steps
+        )
+        self._set_aside_entry = aside
+        self._update_difference_reason(self._latest_entry)
 
-    def judge(self, verdict: Verdict, running: ClusterSpec) -> ClusterSpec | None:
-        """Take in the verdict on the change; return the specification that comes back, or None.
+    def apply_verdict(self, verdict: ChangeVerdict, running: ClusterSpec) -> ClusterSpec | None:
+        """Apply the verdict on the change; return the specification to roll back to, or None.
 
         Args:
-            verdict: on the change.
-            running: the present specification.
+            verdict: the outcome of the trial.
+            running: the current specification.
         """
-        if self.change is None or self._entry is None or verdict.number != self.change.number:
+        if self.change is None or self._latest_entry is None or verdict.number != self.change.number:
             return None
-        if self.change.failure or (not verdict.fault and verdict.is_canary != (self.change.canary is not None)):
-            # An operator's decision has crossed it.
+        if self.change.failure or (not verdict.error and verdict.is_canary != (self.change.canary is not None)):
+            # An operator's decision has overtaken the verdict.
             return None
-        if verdict.is_canary and not verdict.fault:
-            self._entry = self._history.judge(self._entry, Result.CANARY)
+        if verdict.is_canary and not verdict.error:
+            self._latest_entry = self._history.record_result(self._latest_entry, ConfigurationOutcome.CANARY)
             return None
-        if not verdict.fault:
-            self._end(Result.GOOD)
-            self._good, self._good_entry = scaling.unscale(running), self._entry
+        if not verdict.error:
+            self._end_change(ConfigurationOutcome.GOOD)
+            self._last_good_spec, self._last_good_entry = scaling.undo_scaling(running), self._latest_entry
             return None
         # Members that have stopped early could not return during a pause, because others may have their places.
-        may_pause = not any(step.released for step in self.change.steps)
-        if (running.failed_change is FailedChange.PAUSE and may_pause) or self.change.former is None:
+        can_be_paused = not any(step.released for step in self.change.steps)
+        if (running.failed_change is FailedChange.PAUSE and can_be_paused) or self.change.previous_spec is None:
             # The change stays: without it, all members would take on the new configuration.
-            self.change = replace(self.change, failure=verdict.fault)
-            self._entry = self._history.judge(self._entry, Result.PAUSED, verdict.fault)
-            self._note_difference(self._entry)
+            self.change = replace(self.change, failure=verdict.error)
+            self._latest_entry = self._history.record_result(
+                self._latest_entry, ConfigurationOutcome.PAUSED, verdict.error
+            )
+            self._update_difference_reason(self._latest_entry)
             return None
-        return self._go_back(Result.ROLLED_BACK, verdict.fault)
+        return self._roll_back(ConfigurationOutcome.ROLLED_BACK, verdict.error)
 
     def abort(self, by: str) -> ClusterSpec | None:
-        """End a trial or a pause by hand; return the specification that comes back, or None if there is none."""
-        is_paused = self._entry is not None and self._entry.result is Result.PAUSED
-        if self._good is None or (self.change is None and not is_paused):
+        """End a trial or a pause by hand; return the specification to roll back to, or None if there is none."""
+        is_paused = self._latest_entry is not None and self._latest_entry.result is ConfigurationOutcome.PAUSED
+        if self._last_good_spec is None or (self.change is None and not is_paused):
             return None
-        return self._go_back(Result.ABORTED, f"aborted by {by}")
+        return self._roll_back(ConfigurationOutcome.ABORTED, f"aborted by {by}")
 
     def promote(self, by: str) -> None:
-        """Let all members take on the configuration that the canaries have."""
-        if self.change is not None and self._entry is not None and not self.change.failure:
+        """Give all members the configuration that the canaries have."""
+        if self.change is not None and self._latest_entry is not None and not self.change.failure:
             self.change = replace(self.change, canary=None)
-            self._entry = self._history.limit(replace(self._entry, reason=f"promoted by {by}"), None)
-            self._report_fault()
+            self._latest_entry = self._history.record_canary(
+                replace(self._latest_entry, reason=f"promoted by {by}"), None
+            )
+            self._report_history_error()
 
-    def keep_files_out(self) -> None:
-        """Note that the files have changed, and wait for an operator."""
-        if (entry := self._entry_in_force or self._entry) is not None:
-            stays = ", which stays in force" if entry.result is Result.GOOD or self.change is None else ""
-            self.differs = f"the files have changed since configuration {entry.number}{stays}"
+    def record_unapplied_files(self) -> None:
+        """Record that the files have changed, and wait for an operator to apply them."""
+        if (entry := self._entry_in_force or self._latest_entry) is not None:
+            stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
+            self.difference_reason = f"the files have changed since configuration {entry.number}{stays}"
 
-    def _go_back(self, result: Result, reason: str) -> ClusterSpec | None:
-        scaled = None if self.change is None else self.change.former
-        self._end(result, reason)
-        if self._entry is not None:
-            self._aside = self._aside or self._entry
-            self._note_difference(self._entry)
-        if self._good is not None and self._good_entry is not None:
-            self._add_if_secrets_differ(self._good_entry, self._good)
-        return scaled or self._good
+    def _roll_back(self, result: ConfigurationOutcome, reason: str) -> ClusterSpec | None:
+        scaled = None if self.change is None else self.change.previous_spec
+        self._end_change(result, reason)
+        if self._latest_entry is not None:
+            self._set_aside_entry = self._set_aside_entry or self._latest_entry
+            self._update_difference_reason(self._latest_entry)
+        if self._last_good_spec is not None and self._last_good_entry is not None:
+            self._add_if_secrets_differ(self._last_good_entry, self._last_good_spec)
+        return scaled or self._last_good_spec
 
-    def _end(self, result: Result, reason: str = "") -> None:
+    def _end_change(self, result: ConfigurationOutcome, reason: str = "") -> None:
         self.change = None
-        if self._entry is not None:
-            self._entry = self._history.judge(self._entry, result, reason)
-            self._report_fault()
+        if self._latest_entry is not None:
+            self._latest_entry = self._history.record_result(self._latest_entry, result, reason)
+            self._report_history_error()
 
-    def _note_difference(self, entry: Entry) -> None:
-        """Note why the files are not in force."""
-        good = f", and {self._good_entry.number} is in force again" if self._good_entry is not None else ""
+    def _update_difference_reason(self, entry: HistoryEntry) -> None:
+        """Update the reason why the files are not in force."""
+        good = f", and {self._last_good_entry.number} is in force again" if self._last_good_entry is not None else ""
         ran = [name for step in entry.steps or () if step.kind is StepKind.RUN for name in step.agents]
-        stays = f"; going back does not undo what {named(ran)} may have done" if ran else ""
+        stays = f"; going back does not undo what {format_member_list(ran)} may have done" if ran else ""
         match entry.result:
-            case Result.ROLLED_BACK:
-                self.differs = f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
-            case Result.ABORTED:
-                self.differs = f"configuration {entry.number} was {entry.reason}{good}{stays}"
-            case Result.PAUSED:
-                self.differs = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
-            case _ if self._aside is not None and self._aside.result is Result.ROLLED_BACK:
-                self.differs = f"the files still have configuration {self._aside.number}, which failed"
-            case _ if self._aside is not None:
-                back = f"{self._aside.number}, but {entry.by} has gone back to an earlier one"
-                self.differs = f"the files still have configuration {back}"
+            case ConfigurationOutcome.ROLLED_BACK:
+                self.difference_reason = f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
+            case ConfigurationOutcome.ABORTED:
+                self.difference_reason = f"configuration {entry.number} was {entry.reason}{good}{stays}"
+            case ConfigurationOutcome.PAUSED:
+                self.difference_reason = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
+            case _ if (
+                self._set_aside_entry is not None and self._set_aside_entry.result is ConfigurationOutcome.ROLLED_BACK
+            ):
+                self.difference_reason = (
+                    f"the files still have configuration {self._set_aside_entry.number}, which failed"
+                )
+            case _ if self._set_aside_entry is not None:
+                back = f"{self._set_aside_entry.number}, but {entry.by} has gone back to an earlier one"
+                self.difference_reason = f"the files still have configuration {back}"
             case _:
-                self.differs = ""
+                self.difference_reason = ""
 
-    def write_rest(self) -> None:
+    def retry_pending_writes(self) -> None:
         """Try again to write what the history has only in memory, and the secrets that were removed."""
         # The launcher reports a runtime directory that cannot be written.
         with suppress(OSError, OperationError):
-            kept_secrets.write_missing(self._secret_files)
-        self._history.write_rest()
-        self._report_fault()
+            kept_secrets.write_missing_files(self._secret_files)
+        self._history.write_pending_entries()
+        self._report_history_error()
 
-    def _report_fault(self) -> None:
-        if self._history.fault and self._history.fault != self._fault:
-            self._say(f"{self._history.fault}; the history of the configuration is kept in memory")
-        self._fault = self._history.fault
+    def _report_history_error(self) -> None:
+        if self._history.write_error and self._history.write_error != self._last_history_error:
+            self._print_line(f"{self._history.write_error}; the history of the configuration is kept in memory")
+        self._last_history_error = self._history.write_error
 
     @property
     def view(self) -> ConfigurationView | None:
-        """What commands show about the configuration."""
-        if self._entry is None:
+        """The view of the configuration that commands show."""
+        if self._latest_entry is None:
             return None
         canary = self.change.canary if self.change is not None else None
         return ConfigurationView(
-            number=self._entry.number,
-            result=self._entry.result.value,
-            reason=self._entry.reason,
-            at=self._entry.at,
-            by=self._entry.by,
-            how=self._entry.how,
-            former=None if self._good_entry is None else self._good_entry.number,
+            number=self._latest_entry.number,
+            result=self._latest_entry.result.value,
+            reason=self._latest_entry.reason,
+            at=self._latest_entry.at,
+            by=self._latest_entry.by,
+            how=self._latest_entry.how,
+            former=None if self._last_good_entry is None else self._last_good_entry.number,
             canary="" if canary is None else str(canary),
-            differs=self.differs,
+            differs=self.difference_reason,
         )

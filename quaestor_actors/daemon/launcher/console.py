@@ -22,38 +22,38 @@ LOGGER = "quaestor"
 SUBJECT_WIDTH = 12
 STATE_WIDTH = 12
 
-_ERRORS = frozenset({"failed", "gave_up", "crashed"})
-_WARNINGS = frozenset({"backing_off", "degraded", "fallback", "lost", "rejected", "withheld"})
+_ERROR_STATES = frozenset({"failed", "gave_up", "crashed"})
+_WARNING_STATES = frozenset({"backing_off", "degraded", "fallback", "lost", "rejected", "withheld"})
 
 
 class LogFormat(StrEnum):
-    """What `--log-format` chooses."""
+    """The output formats that `--log-format` offers."""
 
     CONSOLE = "console"
     JSON = "json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class News:
+class ConsoleLine:
     """One line of the output."""
 
-    who: str = ""
+    subject: str = ""
     """The member, actor or other subject; empty: there is no cluster yet."""
     state: str = ""
     """The new state of the subject, if it has changed."""
     text: str
     level: int | None = None
-    """None: the state determines it."""
+    """The log level; None: the state determines it."""
     facts: Mapping[str, object] = field(default_factory=dict)
     """Further fields, only for JSON."""
 
 
-Console = Callable[[News], None]
-"""Prints a line. It ignores a closed terminal and a full disk, which must not end the launcher."""
+Console = Callable[[ConsoleLine], None]
+"""A function that prints a line. It ignores a closed terminal and a full disk, which must not end the launcher."""
 
 
-class LinesForPeople:
-    """Prints lines with the time."""
+class TextConsole:
+    """A console that prints readable lines with the time."""
 
     def __init__(self, stream: TextIO) -> None:
         """Print to this stream."""
@@ -64,37 +64,39 @@ class LinesForPeople:
         """The terminal, on which progress can be drawn in place; None: the stream is no terminal."""
         return self._stream if self._stream.isatty() else None
 
-    def __call__(self, news: News) -> None:
+    def __call__(self, line: ConsoleLine) -> None:
         """Print a line."""
-        state = f"{news.state.replace('_', ' '):{STATE_WIDTH}} " if news.state else ""
-        who = f"{time.strftime('%H:%M:%S')} {news.who:{SUBJECT_WIDTH}} " if news.who else ""
+        state = f"{line.state.replace('_', ' '):{STATE_WIDTH}} " if line.state else ""
+        subject = f"{time.strftime('%H:%M:%S')} {line.subject:{SUBJECT_WIDTH}} " if line.subject else ""
         with contextlib.suppress(OSError):
-            print(f"{who}{state}{news.text}", file=self._stream, flush=True)
+            print(f"{subject}{state}{line.text}", file=self._stream, flush=True)
 
 
-def lines_of_json(stream: TextIO) -> Console:
+def create_json_console(stream: TextIO) -> Console:
     """Return a console that prints each line as a JSON object."""
 
-    def print_json(news: News) -> None:
-        level = _level_of(news) if news.level is None else news.level
-        parts = (news.who, news.state.replace("_", " "), news.text)
+    def print_json(line: ConsoleLine) -> None:
+        level = _choose_log_level(line) if line.level is None else line.level
+        parts = (line.subject, line.state.replace("_", " "), line.text)
         message = ": ".join(part for part in parts if part)
-        known = {"state": news.state} if news.state else {}
-        _write(stream, at=time.time(), level=level, logger=LOGGER, message=message, facts={**news.facts, **known})
+        known = {"state": line.state} if line.state else {}
+        _write_json_line(
+            stream, at=time.time(), level=level, logger=LOGGER, message=message, facts={**line.facts, **known}
+        )
 
     return print_json
 
 
-def console_of(log_format: LogFormat, stream: TextIO) -> Console:
+def create_console(log_format: LogFormat, stream: TextIO) -> Console:
     """Return the console for a format."""
-    return lines_of_json(stream) if log_format is LogFormat.JSON else LinesForPeople(stream)
+    return create_json_console(stream) if log_format is LogFormat.JSON else TextConsole(stream)
 
 
-def take_over_stderr(stream: TextIO) -> None:
+def log_errors_as_json(stream: TextIO) -> None:
     """Also write logs, warnings and uncaught exceptions of this process as JSON objects."""
     handler = _JsonHandler(stream)
     logging.basicConfig(handlers=[handler], level=logging.WARNING, force=True)
-    warnings.showwarning = _warn
+    warnings.showwarning = _log_warning
     sys.excepthook = lambda kind, error, trace: _write_exception(stream, kind, error, trace)
 
 
@@ -109,7 +111,7 @@ class _JsonHandler(logging.Handler):
         facts = {}
         if record.exc_info is not None and record.exc_info[1] is not None:
             facts["traceback"] = "".join(traceback.format_exception(record.exc_info[1]))
-        _write(
+        _write_json_line(
             self._stream,
             at=record.created,
             level=record.levelno,
@@ -119,7 +121,7 @@ class _JsonHandler(logging.Handler):
         )
 
 
-def _warn(
+def _log_warning(
     message: Warning | str,
     category: type[Warning],
     filename: str,
@@ -136,16 +138,18 @@ def _write_exception(
 ) -> None:
     facts = {"traceback": "".join(traceback.format_exception(kind, error, trace))}
     message = f"{kind.__name__}: {error}"
-    _write(stream, at=time.time(), level=logging.CRITICAL, logger=LOGGER, message=message, facts=facts)
+    _write_json_line(stream, at=time.time(), level=logging.CRITICAL, logger=LOGGER, message=message, facts=facts)
 
 
-def _level_of(news: News) -> int:
-    if news.state in _ERRORS:
+def _choose_log_level(line: ConsoleLine) -> int:
+    if line.state in _ERROR_STATES:
         return logging.ERROR
-    return logging.WARNING if news.state in _WARNINGS else logging.INFO
+    return logging.WARNING if line.state in _WARNING_STATES else logging.INFO
 
 
-def _write(stream: TextIO, *, at: float, level: int, logger: str, message: str, facts: Mapping[str, object]) -> None:
+def _write_json_line(
+    stream: TextIO, *, at: float, level: int, logger: str, message: str, facts: Mapping[str, object]
+) -> None:
     document = {
         "time": datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
         "level": logging.getLevelName(level).lower(),

@@ -11,87 +11,87 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.connections.cookie_identity import make_identity
-from quaestor_actors.adapters.members.launching import account_of
+from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.adapters.records.store_access import derive_address, read_peer_uid, send_answer
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.adapters.records.store_access import derive_socket_address, read_peer_uid, send_files
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import OperationError, SpawnError
-from quaestor_actors.util.secret_file import UNCHECKED, describe_failure, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_RULES, describe_failure, load_secret
 
 
-class EtcdAccess:
-    """The launcher's socket for that. It is open only while root runs an agent with `user`."""
+class EtcdAccessServer:
+    """The launcher's socket that hands out etcd credentials. It is open only while root runs an agent with `user`."""
 
-    def __init__(self, directory: Path, environ: Mapping[str, str], say: Callable[[str], None]) -> None:
-        """Open nothing yet.
+    def __init__(self, directory: Path, environ: Mapping[str, str], print_line: Callable[[str], None]) -> None:
+        """Store the arguments; the socket is not opened yet.
 
         Args:
             directory: the cluster's runtime directory.
-            environ: has the user of a store that names none.
-            say: gets a line for the log.
+            environ: the environment, which has the user of a store that names none.
+            print_line: gets a line for the log.
         """
         self.cookie = b""
-        """The cluster's. Users get a certificate that it has signed."""
+        """The cluster's cookie. Users get a certificate that it has signed."""
         self._directory = directory
         self._environ = environ
-        self._say = say
+        self._print_line = print_line
         self._spec = ClusterSpec(name="")
         self._agents: tuple[AgentSpec, ...] = ()
         self._known_uids: set[int] = set()
         self._identity = b""
-        self._listening: socket.socket | None = None
-        self._has_failed = False
+        self._listener: socket.socket | None = None
+        self._has_bind_failed = False
         # Actors outlive a killed launcher, and must not keep the address from the next one.
         os.register_at_fork(after_in_child=self.close)
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """Descriptors that are readable when somebody asks."""
-        return () if self._listening is None else (self._listening.fileno(),)
+        """The descriptors that are readable when a process connects."""
+        return () if self._listener is None else (self._listener.fileno(),)
 
     def configure(self, spec: ClusterSpec, agents: Iterable[AgentSpec]) -> None:
         """Answer with the etcd of this specification from now on, to the users of these agents."""
         self._spec, self._known_uids = spec, set()
         self._agents = tuple(agent for agent in agents if agent.user is not None and os.geteuid() == 0)
-        self.keep()
+        self.ensure_listening()
 
-    def keep(self) -> None:
+    def ensure_listening(self) -> None:
         """Listen if that is needed, also after a failure."""
         if not self._agents:
             self.close()
-        elif self._listening is None:
-            listening, address = socket.socket(socket.AF_UNIX), derive_address(self._directory)
+        elif self._listener is None:
+            listener, address = socket.socket(socket.AF_UNIX), derive_socket_address(self._directory)
             try:
-                listening.bind(address)
-                listening.listen()
+                listener.bind(address)
+                listener.listen()
             except OSError as error:
-                listening.close()
-                if not self._has_failed:
-                    self._say(f"members with `user` cannot join groups: socket @{address[1:]}: {error.strerror}")
+                listener.close()
+                if not self._has_bind_failed:
+                    self._print_line(f"members with `user` cannot join groups: socket @{address[1:]}: {error.strerror}")
             else:
-                listening.setblocking(False)  # noqa: FBT003 - positional only
-                self._listening = listening
-            self._has_failed = self._listening is None
+                listener.setblocking(False)  # noqa: FBT003 - positional only
+                self._listener = listener
+            self._has_bind_failed = self._listener is None
 
-    def take(self, ready: Iterable[int]) -> None:
+    def handle_readable(self, ready: Iterable[int]) -> None:
         """Answer one process, if one asks."""
-        if self._listening is None or self._listening.fileno() not in ready:
+        if self._listener is None or self._listener.fileno() not in ready:
             return
         # The process that gets no answer reports that itself.
-        with contextlib.suppress(OSError), self._listening.accept()[0] as connection:
+        with contextlib.suppress(OSError), self._listener.accept()[0] as connection:
             try:
                 self._check_user(read_peer_uid(connection))
-                send_answer(connection, self._collect_files())
+                send_files(connection, self._collect_files())
             except OperationError as error:
-                send_answer(connection, {}, refusal=str(error))
+                send_files(connection, {}, refusal=str(error))
 
     def close(self) -> None:
-        """Answer no more."""
-        if self._listening is not None:
-            self._listening.close()
-            self._listening = None
+        """Close the socket."""
+        if self._listener is not None:
+            self._listener.close()
+            self._listener = None
 
     def _check_user(self, uid: int) -> None:
         if uid not in self._known_uids and not any(_runs_as(agent, uid) for agent in self._agents):
@@ -101,11 +101,11 @@ class EtcdAccess:
     def _collect_files(self) -> dict[str, bytes]:
         files: dict[str, bytes] = {}
 
-        def copy(name: str, path: str | None) -> str | None:
+        def add_file(name: str, path: str | None) -> str | None:
             if path is None:
                 return None
             try:
-                files[name] = load_secret(path, UNCHECKED)
+                files[name] = load_secret(path, UNCHECKED_RULES)
             except OSError as error:
                 raise OperationError(describe_failure(path, error)) from error
             return name
@@ -113,18 +113,23 @@ class EtcdAccess:
         stores = []
         # Groups use only the first one.
         for store in self._spec.stores[:1]:
-            tls = {name: copy(name, path) for name, path in asdict(store.tls).items() if store.use_tls}
-            stores.append(replace(store, tls=ClientTls(**tls), password_file=copy("password", store.password_file)))
+            tls = {name: add_file(name, path) for name, path in asdict(store.tls).items() if store.use_tls}
+            stores.append(replace(store, tls=ClientTls(**tls), password_file=add_file("password", store.password_file)))
         if self._spec.has_other_hosts:
             self._identity = self._identity or json.dumps(make_identity(self.cookie, ())._asdict()).encode()
             files[store_file.IDENTITY_NAME] = self._identity
         # This one comes last, so that a reader finds all that it names.
-        return {**files, store_file.NAME: store_file.text_of(replace(self._spec, stores=tuple(stores)), self._environ)}
+        return {
+            **files,
+            store_file.STORES_FILE_NAME: store_file.serialize_stores(
+                replace(self._spec, stores=tuple(stores)), self._environ
+            ),
+        }
 
 
 def _runs_as(agent: AgentSpec, uid: int) -> bool:
     try:
-        account = account_of(launch_spec(agent, 1))
+        account = look_up_account(build_launch_spec(agent, 1))
     except SpawnError:
         # The agent's own start reports that.
         return False

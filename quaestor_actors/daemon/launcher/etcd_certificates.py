@@ -8,11 +8,11 @@ from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.core.etcd.agent import find_cookie_directory, find_etcd_agent
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.paths import require_answer
+from quaestor_actors.util.paths import require_responsive
 
 
 def write_etcd_certificates(spec: ClusterSpec, runtime_directory: Path) -> str:
-    """Write them if the cluster has such an etcd, and return an error for people; empty: there is none."""
+    """Write the certificates if the cluster has such an etcd; return an error message, or an empty text."""
     agent = find_etcd_agent(spec)
     if agent is None or (directory := find_cookie_directory(agent)) is None:
         return ""
@@ -21,7 +21,7 @@ def write_etcd_certificates(spec: ClusterSpec, runtime_directory: Path) -> str:
 
     cookie_file = runtime_directory / COOKIE_COPY_NAME if spec.has_other_hosts else None
     try:
-        require_answer(Path(directory))
+        require_responsive(Path(directory))
         write_certificates(Path(directory), host_name=agent.host_name, cookie_file=cookie_file)
     except (OSError, OperationError) as error:
         return f"cannot write the certificates for etcd, so this host cannot use it: {error}"

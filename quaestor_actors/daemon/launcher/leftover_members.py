@@ -13,193 +13,199 @@ from pathlib import Path
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.core.hosts.selector import by_number
-from quaestor_actors.core.member.marks import agent_and_member
+from quaestor_actors.core.hosts.selector import build_member_sort_key
+from quaestor_actors.core.member.process_tags import parse_agent_and_member
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
-from quaestor_actors.daemon.launcher import stop_notes
-from quaestor_actors.daemon.launcher.stop_notes import StopNote
+from quaestor_actors.daemon.launcher import stop_file
+from quaestor_actors.daemon.launcher.stop_file import StopRecord
 from quaestor_actors.transport.running_clusters import is_alive
 
-POLITE_S = 5.0
-"""After the stop signal. The tree has already waited for its members; these are the ones that it did not reach."""
+STOP_TIMEOUT_S = 5.0
+"""The time from the stop signal to SIGKILL. It is short, because the tree has already waited for its members."""
 
-KILL_S = 2.0
+KILL_TIMEOUT_S = 2.0
 
-REMAINS_S = 3.0
-"""For processes that members have started, and that outlive them; as much as an agent gives them."""
+ORPHAN_TIMEOUT_S = 3.0
+"""The time that the orphans of members get to end; as much as an agent gives them."""
 
-LOOK_S = 0.25
-SPARE_FILES = 100
+POLL_INTERVAL_S = 0.25
+SPARE_DESCRIPTORS = 100
 
 
-def end_members(spec: ClusterSpec, agents_directory: Path, *, say: Callable[[str], None]) -> bool:
+def end_members_after_tree(spec: ClusterSpec, agents_directory: Path, *, print_line: Callable[[str], None]) -> bool:
     """End the live members that `clusterShutdownAction: Kill` names; return whether one of them still lives.
 
     Args:
-        spec: of the cluster.
-        agents_directory: the folder of its supervisors' notes, with which members are marked.
-        say: gets a line for the user about the members that the tree has left, and about those that do not end.
+        spec: the specification of the cluster.
+        agents_directory: the directory of its supervisors' state files, which the members' environment tags name.
+        print_line: gets a line for the user about the members that the tree has left, and about those that do not end.
     """
     agents = {each.agent_type: each for each in spec.agents if each.shutdown_action is ShutdownAction.KILL}
-    left = _members_of(agents, agents_directory) if agents else []
+    left = _watch_agent_members(agents, agents_directory) if agents else []
     if not left:
         return False
-    say(f"stopping members that the tree has left: {_named(left)}")
+    print_line(f"stopping members that the tree has left: {_format_members(left)}")
     for each in left:
-        processes.signal_group(each.watched, signal.Signals[agents[each.agent].stop.signal])
-    left = _living(left, POLITE_S)
+        processes.signal_group(each.watched_process, signal.Signals[agents[each.agent].stop.signal])
+    left = _wait_for_exits(left, STOP_TIMEOUT_S)
     for each in left:
-        processes.signal_group(each.watched, signal.SIGKILL)
-    left = _living(left, KILL_S)
+        processes.signal_group(each.watched_process, signal.SIGKILL)
+    left = _wait_for_exits(left, KILL_TIMEOUT_S)
     if left:
-        say(f"cannot be ended: {_named(left)}")
+        print_line(f"cannot be ended: {_format_members(left)}")
     return bool(left)
 
 
-def ending_with_cluster(directory: Path, members: Mapping[int, str]) -> dict[int, str]:
+def select_ending_with_cluster(directory: Path, members: Mapping[int, str]) -> dict[int, str]:
     """Return those members, by pid, that `clusterShutdownAction: Kill` names."""
-    notes = stop_notes.read(directory)
-    return {pid: name for pid, name in members.items() if notes.get(_agent_of(name), StopNote()).ends_with_cluster}
+    records = stop_file.read_stop_records(directory)
+    return {
+        pid: name for pid, name in members.items() if records.get(_get_agent_name(name), StopRecord()).ends_with_cluster
+    }
 
 
-def end_left_members(
-    directory: Path, members: Mapping[int, str], *, force: bool, waiting: Callable[[Sequence[str], float], None]
+def end_unsupervised_members(
+    directory: Path, members: Mapping[int, str], *, force: bool, on_waiting: Callable[[Sequence[str], float], None]
 ) -> dict[int, str]:
     """End members that no cluster keeps, with everything that they have started; return those that cannot be ended.
 
     They end as their cluster would end them: an agent before those that it depends on, by its own signal and deadline.
 
     Args:
-        directory: the runtime folder of their cluster.
+        directory: the runtime directory of their cluster.
         members: their names by pid.
         force: kill them at once.
-        waiting: gets, again and again, the members that still live, and the seconds until they are killed. It may raise
-            to end the waiting.
+        on_waiting: gets, again and again, the members that still live, and the seconds until they are killed. It may
+            raise to end the waiting.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if len(members) > soft - SPARE_FILES:
+    if len(members) > soft - SPARE_DESCRIPTORS:
         # Each member needs a descriptor.
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    notes = stop_notes.read(directory)
-    left: dict[int, list[_Member]] = {}
+    records = stop_file.read_stop_records(directory)
+    left: dict[int, list[_LeftoverMember]] = {}
     for pid, name in members.items():
-        if (watched := processes.watch_pid(pid)) is not None:
-            member = _Member(name=name, watched=watched)
-            left.setdefault(notes.get(member.agent, StopNote()).rank, []).append(member)
-    living: list[_Member] = []
+        if (watched_process := processes.watch_pid(pid)) is not None:
+            member = _LeftoverMember(name=name, watched_process=watched_process)
+            left.setdefault(records.get(member.agent, StopRecord()).rank, []).append(member)
+    living: list[_LeftoverMember] = []
     for rank in sorted(left):
         due = {}
         for each in left[rank]:
-            note = notes.get(each.agent, StopNote())
-            at_once = force or note.within_s <= 0
-            processes.signal_group(each.watched, signal.SIGKILL if at_once else signal.Signals[note.signal])
-            # A suspended process gets the signal only when it goes on.
-            processes.signal_group(each.watched, signal.SIGCONT)
-            due[each] = time.monotonic() + (0.0 if at_once else note.within_s)
-        living += _ended_by(due, waiting)
-    _end_remains(directory, set(members.values()))
+            record = records.get(each.agent, StopRecord())
+            at_once = force or record.within_s <= 0
+            processes.signal_group(each.watched_process, signal.SIGKILL if at_once else signal.Signals[record.signal])
+            # A suspended process gets the signal only when it continues.
+            processes.signal_group(each.watched_process, signal.SIGCONT)
+            due[each] = time.monotonic() + (0.0 if at_once else record.within_s)
+        living += _wait_and_kill_at_deadlines(due, on_waiting)
+    _end_orphans(directory, set(members.values()))
     if not living and not is_alive(directory):
-        # With their supervisors' notes, the next cluster would take their ends for failures.
-        for agent in set(map(_agent_of, members.values())):
+        # With their supervisors' state files, the next cluster would take their ends for failures.
+        for agent in set(map(_get_agent_name, members.values())):
             (directory / "agents" / f"{agent}.json").unlink(missing_ok=True)
-    return {each.watched.process.pid: each.name for each in living}
+    return {each.watched_process.process.pid: each.name for each in living}
 
 
-def _ended_by(due: Mapping[_Member, float], waiting: Callable[[Sequence[str], float], None]) -> list[_Member]:
+def _wait_and_kill_at_deadlines(
+    due: Mapping[_LeftoverMember, float], on_waiting: Callable[[Sequence[str], float], None]
+) -> list[_LeftoverMember]:
     """Wait for members that have got their signal, and kill each at its deadline; return those that still live."""
-    left, killed = dict(due), set[_Member]()
+    left, killed = dict(due), set[_LeftoverMember]()
     while left:
         now = time.monotonic()
         for each, at in left.items():
             if at <= now and each not in killed:
-                processes.signal_group(each.watched, signal.SIGKILL)
+                processes.signal_group(each.watched_process, signal.SIGKILL)
                 killed.add(each)
-        if all(each in killed and at + KILL_S <= now for each, at in left.items()):
+        if all(each in killed and at + KILL_TIMEOUT_S <= now for each, at in left.items()):
             break
-        waiting([each.name for each in left], max(0.0, max(left.values()) - now))
+        on_waiting([each.name for each in left], max(0.0, max(left.values()) - now))
         # select(2) would take no descriptor above 1023.
         poll = select.poll()
         for each in left:
-            poll.register(each.watched.pidfd, select.POLLIN)
-        ready = {descriptor for descriptor, _ in poll.poll(LOOK_S * 1000)}
-        for each in [each for each in left if each.watched.pidfd in ready]:
+            poll.register(each.watched_process.pidfd, select.POLLIN)
+        ready = {descriptor for descriptor, _ in poll.poll(POLL_INTERVAL_S * 1000)}
+        for each in [each for each in left if each.watched_process.pidfd in ready]:
             # Its group may still have processes that it has started.
-            processes.reap(each.watched)
+            processes.reap(each.watched_process)
             del left[each]
     return list(left)
 
 
-def _end_remains(directory: Path, members: Container[str]) -> None:
-    """End what these members, which have ended, had started in sessions of its own."""
+def _end_orphans(directory: Path, members: Container[str]) -> None:
+    """End the orphans that these ended members had started in separate sessions."""
     found = processes.find_remains(f"{directory}/agents/")
-    remains = [
-        _Member(name=name, watched=watched)
-        for process, mark in found.items()
-        if (name := agent_and_member(mark)[1]) in members and (watched := processes.watch(process)) is not None
+    orphans = [
+        _LeftoverMember(name=name, watched_process=watched_process)
+        for process, tag in found.items()
+        if (name := parse_agent_and_member(tag)[1]) in members
+        and (watched_process := processes.watch(process)) is not None
     ]
-    for number, patience_s in ((signal.SIGTERM, REMAINS_S), (signal.SIGKILL, KILL_S)):
-        for each in remains:
-            processes.kill(each.watched, number)
-            processes.kill(each.watched, signal.SIGCONT)
-        remains = _living(remains, patience_s)
+    for number, timeout_s in ((signal.SIGTERM, ORPHAN_TIMEOUT_S), (signal.SIGKILL, KILL_TIMEOUT_S)):
+        for each in orphans:
+            processes.kill(each.watched_process, number)
+            processes.kill(each.watched_process, signal.SIGCONT)
+        orphans = _wait_for_exits(orphans, timeout_s)
 
 
-def members_in(agents_directory: Path) -> dict[int, str]:
+def find_live_members(agents_directory: Path) -> dict[int, str]:
     """Return the names of all live members of a cluster by pid, in the order of their names."""
     found = {
-        process: agent_and_member(tag)[1] for process, tag in processes.find_tagged(f"{agents_directory}/").items()
+        process: parse_agent_and_member(tag)[1]
+        for process, tag in processes.find_tagged(f"{agents_directory}/").items()
     }
-    return {process.pid: name for process, name in sorted(found.items(), key=lambda one: by_number(one[1]))}
+    return {process.pid: name for process, name in sorted(found.items(), key=lambda one: build_member_sort_key(one[1]))}
 
 
-def unconfigured_members(agents: Container[str], agents_directory: Path) -> dict[str, int]:
-    """Return the pids of live members, by name, whose agent is not among these.
+def find_unconfigured_members(agents: Container[str], agents_directory: Path) -> dict[str, int]:
+    """Return the pids of live members, by name, whose agent is not among the given ones.
 
     The agent was removed from the configuration while no launcher ran.
     """
     found = {}
     for process, tag in processes.find_tagged(f"{agents_directory}/").items():
-        agent, name = agent_and_member(tag)
+        agent, name = parse_agent_and_member(tag)
         if name and agent not in agents:
             found[name] = process.pid
     return dict(sorted(found.items()))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Member:
+class _LeftoverMember:
     name: str
-    watched: WatchedProcess
+    watched_process: WatchedProcess
 
     @property
     def agent(self) -> str:
-        return _agent_of(self.name)
+        return _get_agent_name(self.name)
 
 
-def _agent_of(member: str) -> str:
+def _get_agent_name(member: str) -> str:
     return member.rpartition("/")[0]
 
 
-def _members_of(agents: Container[str], agents_directory: Path) -> list[_Member]:
+def _watch_agent_members(agents: Container[str], agents_directory: Path) -> list[_LeftoverMember]:
     """Return the live members of some agents."""
     found = []
     for process, tag in processes.find_tagged(f"{agents_directory}/").items():
-        agent, name = agent_and_member(tag)
-        if agent in agents and (watched := processes.watch(process)) is not None:
-            found.append(_Member(name=name, watched=watched))
+        agent, name = parse_agent_and_member(tag)
+        if agent in agents and (watched_process := processes.watch(process)) is not None:
+            found.append(_LeftoverMember(name=name, watched_process=watched_process))
     return sorted(found, key=attrgetter("name"))
 
 
-def _named(members: Iterable[_Member]) -> str:
-    return ", ".join(f"{each.name} (pid {each.watched.process.pid})" for each in members)
+def _format_members(members: Iterable[_LeftoverMember]) -> str:
+    return ", ".join(f"{each.name} (pid {each.watched_process.process.pid})" for each in members)
 
 
-def _living(members: Iterable[_Member], patience_s: float) -> list[_Member]:
+def _wait_for_exits(members: Iterable[_LeftoverMember], timeout_s: float) -> list[_LeftoverMember]:
     """Wait until all members have ended, or the time is over; return the live ones, and forget the others."""
-    give_up_at = time.monotonic() + patience_s
+    give_up_at = time.monotonic() + timeout_s
     living = []
     for each in members:
-        if processes.wait(each.watched, timeout_s=max(0.0, give_up_at - time.monotonic())):
-            processes.forget(each.watched)
+        if processes.wait_for_exit(each.watched_process, timeout_s=max(0.0, give_up_at - time.monotonic())):
+            processes.forget(each.watched_process)
         else:
             living.append(each)
     return living

@@ -12,52 +12,52 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport.host_endpoint import HostEndpoint
 from quaestor_actors.util import ports
 
-DRAINING_S = 1.0
-"""How long a balancer may still hold a port that it has just given up."""
+PORT_RELEASE_TIMEOUT_S = 1.0
+"""The time for which a balancer may still hold a port that it has just given up."""
 
 
-def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, patience_s: float) -> None:
+def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> None:
     """Check that the ports of the actors, of the balancer, of xds and dns, of the metrics and of the API are free.
 
     Args:
-        spec: of the cluster.
-        endpoint: of this host.
-        patience_s: how long a predecessor may still hold the ports.
+        spec: the specification of the cluster.
+        endpoint: the endpoint of this host.
+        timeout_s: how long a predecessor may still hold the ports.
 
     Raises:
         ConflictError: another process listens on one of them.
         OperationError: the address of the actors does not belong to this machine, or this user may not use a port.
     """
     if endpoint.admin_port is not None:
-        _check_admin_port(endpoint, endpoint.admin_port, patience_s)
-    for owned in _ports_of(spec.balancer):
-        _check_port(*owned, patience_s)
+        _check_admin_port(endpoint, endpoint.admin_port, timeout_s)
+    for owned in _iter_balancer_ports(spec.balancer):
+        _check_port(*owned, timeout_s)
     for owner, key, part in (("the metrics'", "metrics", spec.metrics), ("the API's", "api", spec.api)):
-        if part is not None and not _comes_free(part.host, part.port, patience_s):
-            raise ConflictError(ports.taken(owner, key, part.host, part.port))
+        if part is not None and not _wait_until_free(part.host, part.port, timeout_s):
+            raise ConflictError(ports.describe_taken_port(owner, key, part.host, part.port))
 
 
 def check_new_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
     """Check the ports that a balancer gets by a change: without one of them, it could not start again.
 
     Args:
-        running: the present specification.
-        spec: the next one.
+        running: the current specification.
+        spec: the next specification.
 
     Raises:
         ConflictError: another process listens on one of them.
         OperationError: this user may not use one.
     """
-    present = {(host, port) for _, host, port in _ports_of(running.balancer)}
+    current_ports = {(host, port) for _, host, port in _iter_balancer_ports(running.balancer)}
     # Their members may end by the same change.
     of_members = {port for agent in running.agents for port in agent.ports}
-    for owner, host, port in _ports_of(spec.balancer):
-        if (host, port) not in present and port not in of_members:
-            _check_port(owner, host, port, DRAINING_S)
+    for owner, host, port in _iter_balancer_ports(spec.balancer):
+        if (host, port) not in current_ports and port not in of_members:
+            _check_port(owner, host, port, PORT_RELEASE_TIMEOUT_S)
 
 
-def _check_port(owner: str, host: str, port: int, patience_s: float) -> None:
-    if not _comes_free(host, port, patience_s):
+def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:
+    if not _wait_until_free(host, port, timeout_s):
         raise ConflictError(
             f"{owner} port {port} is taken by {ports.holder_of(port)}: end that process, or set another port in "
             "loadBalancerConfig"
@@ -68,7 +68,7 @@ def _check_port(owner: str, host: str, port: int, patience_s: float) -> None:
         )
 
 
-def _ports_of(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
+def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
     """Yield the owner, host and number of each port on which a balancer listens."""
     if balancer is None:
         return
@@ -81,14 +81,14 @@ def _ports_of(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
 
 def _needs_more_rights(host: str, port: int) -> bool:
     try:
-        for family, address in ports.addresses_of(host):
+        for family, address in ports.resolve_addresses(host):
             ports.try_to_bind(family, address, port)
     except OSError as error:
         return error.errno == errno.EACCES
     return False
 
 
-def _check_admin_port(endpoint: HostEndpoint, port: int, patience_s: float) -> None:
+def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> None:
     """Check that the actor system can listen where the other hosts expect it."""
     address = endpoint.interface.address
     try:
@@ -100,16 +100,16 @@ def _check_admin_port(endpoint: HostEndpoint, port: int, patience_s: float) -> N
             f"{address}, the address of {endpoint.name}, does not belong to this machine: correct hosts, or name this "
             "host with --host"
         ) from error
-    if not _comes_free(address, port, patience_s):
+    if not _wait_until_free(address, port, timeout_s):
         raise ConflictError(
             f"the port {port} of the actors of {endpoint.name} is taken by {ports.holder_of(port, address=address)}: "
             "end that process, or set another adminPort in hosts"
         )
 
 
-def _comes_free(host: str, port: int, patience_s: float) -> bool:
+def _wait_until_free(host: str, port: int, timeout_s: float) -> bool:
     """Return whether a port is free, or becomes free in time: the actors of a killed tree need a moment to end."""
-    give_up_at = time.monotonic() + patience_s
+    give_up_at = time.monotonic() + timeout_s
     while ports.is_taken(host, port):
         if time.monotonic() >= give_up_at:
             return False

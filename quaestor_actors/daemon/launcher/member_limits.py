@@ -16,115 +16,124 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import control_groups
 from quaestor_actors.adapters.members import member_groups
-from quaestor_actors.adapters.members.member_groups import MemberGroups
-from quaestor_actors.core.diagnosis.limit_rights import Obstacle, obstacle, unenforced, wanted_limits
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP, Controller
+from quaestor_actors.adapters.members.member_groups import MemberCgroups
+from quaestor_actors.core.diagnosis.limit_rights import (
+    LimitObstacle,
+    build_limit_warning,
+    find_limit_obstacle,
+    list_configured_limits,
+)
+from quaestor_actors.core.member.limits import LAUNCHER_GROUP, CgroupController
 from quaestor_actors.core.spec import ClusterSpec
 
-MOST_ROUNDS = 20
-"""How often the processes of the group are listed: one that has not been moved yet may start another one."""
+MAX_MOVE_ATTEMPTS = 20
+"""The maximum number of passes over the group's processes: one that is not moved yet may start another."""
 
 
 class MemberLimits:
     """The launcher's part in the limits of members. Supervisors make the groups of the members themselves."""
 
-    def __init__(self, agents_directory: Path, say: Callable[[str], None]) -> None:
-        """Take the folder with which the cluster's members are marked, and a function that gets lines for the user."""
+    def __init__(self, agents_directory: Path, print_line: Callable[[str], None]) -> None:
+        """Store the directory that the members' tags name, and a function that prints lines for the user."""
         self._agents_directory = agents_directory
-        self._say = say
-        self._enabled: set[Controller] = set()
-        self._said: list[str] = []
-        """The lines about the last specification; the next one repeats none of them."""
-        self._has_begun = False
+        self._print_line = print_line
+        self._enabled_controllers: set[CgroupController] = set()
+        self._printed_lines: list[str] = []
+        """The lines printed for the last specification, which are not repeated for the next one."""
+        self._has_prepared_once = False
 
     def prepare(self, spec: ClusterSpec) -> None:
         """Make the limits of a specification possible; call it before supervisors get that specification."""
-        is_needed = any(controller not in self._enabled for _, controller in wanted_limits(spec))
-        lines = list(self._prepare(spec)) if is_needed else []
+        is_needed = any(controller not in self._enabled_controllers for _, controller in list_configured_limits(spec))
+        lines = list(self._set_up_control_groups(spec)) if is_needed else []
         for line in lines:
-            if line not in self._said:
-                self._say(line)
-        self._said, self._has_begun = lines, True
+            if line not in self._printed_lines:
+                self._print_line(line)
+        self._printed_lines, self._has_prepared_once = lines, True
 
-    def _prepare(self, spec: ClusterSpec) -> Iterator[str]:
+    def _set_up_control_groups(self, spec: ClusterSpec) -> Iterator[str]:
         # Most clusters have no limits.
         from quaestor_actors.adapters.members import limit_rights  # noqa: PLC0415
 
-        rights = limit_rights.rights_of(os.getpid(), self._agents_directory)
-        yield from map(str, limit_rights.hindered_limits(spec, rights, is_running=True))
-        possible = [each for each in wanted_limits(spec) if obstacle(rights, each[1]) is None]
+        rights = limit_rights.detect_cgroup_rights(os.getpid(), self._agents_directory)
+        yield from map(str, limit_rights.find_unenforceable_limits(spec, rights, is_running=True))
+        possible = [each for each in list_configured_limits(spec) if find_limit_obstacle(rights, each[1]) is None]
         if not possible or rights.home is None:
             return
         home = Path(rights.home)
         try:
-            _leave(home, lambda: limit_rights.own_processes(os.getpid(), self._agents_directory))
-            yield from self._enable(home, {controller for _, controller in possible})
+            _move_to_launcher_group(home, lambda: limit_rights.find_cluster_pids(os.getpid(), self._agents_directory))
+            yield from self._enable_controllers(home, {controller for _, controller in possible})
         except OSError as error:
             cause = f"the kernel refuses {error.filename}: {error.strerror}"
-            found = Obstacle(cause=cause, remedy="start the cluster in a new control group of its own")
-            yield from (str(unenforced(*each, found, if_started_here=False)) for each in possible)
+            found = LimitObstacle(cause=cause, remedy="start the cluster in a new control group of its own")
+            yield from (str(build_limit_warning(*each, found, if_started_here=False)) for each in possible)
             return
         # Later, a new limit replaces the members anyway.
-        if not self._has_begun:
-            yield from map(str, limit_rights.missing_limits(spec, rights, self._agents_directory))
+        if not self._has_prepared_once:
+            yield from map(str, limit_rights.find_missing_limits(spec, rights, self._agents_directory))
 
-    def _enable(self, home: Path, controllers: Collection[Controller]) -> Iterator[str]:
+    def _enable_controllers(self, home: Path, controllers: Collection[CgroupController]) -> Iterator[str]:
         """Give the controllers to the groups of members, and put the limits of those that exist back in force."""
         file = home / "cgroup.subtree_control"
-        new = [each for each in controllers if each not in control_groups.words(file)]
+        new = [each for each in controllers if each not in control_groups.read_words(file)]
         if new:
-            control_groups.write(file, " ".join(f"+{each}" for each in new))
-        self._enabled.update(controllers)
-        groups = MemberGroups(self._agents_directory)
-        if not self._has_begun:
-            groups.remove_empty()
-        existing = list(groups.existing())
+            control_groups.write_control_file(file, " ".join(f"+{each}" for each in new))
+        self._enabled_controllers.update(controllers)
+        groups = MemberCgroups(self._agents_directory)
+        if not self._has_prepared_once:
+            groups.remove_empty_groups()
+        existing = list(groups.iter_groups())
         for group, limits in existing:
             # Its member may end at this moment.
             with contextlib.suppress(FileNotFoundError):
-                member_groups.enforce(group, limits)
-        if Controller.MEMORY in new and any(limits.memory_bytes for _, limits in existing):
+                member_groups.apply_limits(group, limits)
+        if CgroupController.MEMORY in new and any(limits.memory_bytes for _, limits in existing):
             # "Memory Ownership" in the kernel's cgroup-v2 document: memory stays with the group that was charged.
             yield (
                 "the members that kept running have their limits again; "
                 "the memory that they have taken so far does not count until they are restarted"
             )
 
-    def end(self) -> None:
+    def clean_up(self) -> None:
         """Remove empty groups, and let systemd start the next launcher; call it after the last tree has ended.
 
         systemd starts a service's process in the service's own group. The kernel refuses that while this group gives
-        controllers to children, and members that run on keep the group alive. `DelegateSubgroup=` is no way out: newer
-        versions of systemd move the process there only after they have started it in the service's group.
+        controllers to children, and members that continue to run keep the group alive. `DelegateSubgroup=` is no way
+        out: newer versions of systemd move the process there only after they have started it in the service's group.
         """
-        own = control_groups.group_of(os.getpid())
+        own = control_groups.find_process_cgroup(os.getpid())
         if own is None or own.name != LAUNCHER_GROUP:
             return
-        from quaestor_actors.adapters.members.limit_rights import is_main_of_service  # noqa: PLC0415
+        from quaestor_actors.adapters.members.limit_rights import is_service_main_process  # noqa: PLC0415
 
-        groups = MemberGroups(self._agents_directory)
-        groups.remove_empty()
-        if not is_main_of_service(os.getpid()):
+        groups = MemberCgroups(self._agents_directory)
+        groups.remove_empty_groups()
+        if not is_service_main_process(os.getpid()):
             return
         try:
-            control_groups.write(own.parent / "cgroup.subtree_control", " ".join(f"-{each}" for each in Controller))
+            control_groups.write_control_file(
+                own.parent / "cgroup.subtree_control", " ".join(f"-{each}" for each in CgroupController)
+            )
         except OSError as error:
-            self._say(f"the service cannot start again while members keep running: {error.strerror}: {error.filename}")
+            self._print_line(
+                f"the service cannot start again while members keep running: {error.strerror}: {error.filename}"
+            )
             return
-        if any(groups.existing()):
-            self._say("the members that keep running have no limits until the service starts again")
+        if any(groups.iter_groups()):
+            self._print_line("the members that keep running have no limits until the service starts again")
 
 
-def _leave(home: Path, own_processes: Callable[[], Collection[int]]) -> None:
+def _move_to_launcher_group(home: Path, list_own_processes: Callable[[], Collection[int]]) -> None:
     """Move the cluster's processes from a group into the launcher's group below it.
 
     Raises:
         OSError: the kernel refuses it.
     """
     (home / LAUNCHER_GROUP).mkdir(exist_ok=True)
-    for _ in range(MOST_ROUNDS):
-        if not (pids := own_processes()):
+    for _ in range(MAX_MOVE_ATTEMPTS):
+        if not (pids := list_own_processes()):
             return
         for pid in pids:
             with contextlib.suppress(ProcessLookupError):
-                control_groups.write(home / LAUNCHER_GROUP / "cgroup.procs", str(pid))
+                control_groups.write_control_file(home / LAUNCHER_GROUP / "cgroup.procs", str(pid))

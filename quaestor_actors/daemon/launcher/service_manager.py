@@ -6,9 +6,9 @@ import time
 from collections.abc import Callable, Mapping
 from typing import assert_never
 
-from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import UNKNOWN
-from quaestor_actors.adapters.machine.systemd import Notifier
+from quaestor_actors.adapters.machine.systemd import SystemdNotifier
 from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import readiness
@@ -23,59 +23,61 @@ class ServiceManager:
         self,
         environ: Mapping[str, str],
         spec: ClusterSpec,
-        ask_root: Callable[[], None],
+        ping_root: Callable[[], None],
         *,
-        ready: Callable[[str], None] | None = None,
+        on_ready: Callable[[str], None] | None = None,
     ) -> None:
         """Begin with a cluster whose state is unknown.
 
         Args:
             environ: the launcher's environment, which has systemd's socket.
             spec: the cluster.
-            ask_root: asks the root actor for a sign of life.
-            ready: gets the status once, at the moment when systemd gets the message that the start is complete.
+            ping_root: asks the root actor for a sign of life.
+            on_ready: gets the status once, at the moment when systemd gets the message that the start is complete.
         """
-        self._notifier = Notifier(environ)
-        self._ask_root = ask_root
-        self._ready = ready
-        self._is_wanted = "NOTIFY_SOCKET" in environ or ready is not None
-        self._state = readiness.create(
+        self._notifier = SystemdNotifier(environ)
+        self._ping_root = ping_root
+        self._on_ready = on_ready
+        self._is_enabled = "NOTIFY_SOCKET" in environ or on_ready is not None
+        self._state = readiness.create_readiness(
             spec, now=time.monotonic(), watchdog_interval_s=self._notifier.watchdog_interval_s
         )
 
     @property
     def wake_at(self) -> float | None:
-        """When `take(Woken())` is due."""
-        return readiness.wake_at(self._state) if self._is_wanted else None
+        """The monotonic time at which the next timer event is due; None: no event is due."""
+        return readiness.find_next_deadline(self._state) if self._is_enabled else None
 
-    def take(self, event: readiness.Event) -> None:
+    def handle_event(self, event: readiness.Event) -> None:
         """Handle an event, and send the messages that follow from it."""
-        if not self._is_wanted:
+        if not self._is_enabled:
             return
-        self._state, effects = readiness.decide(self._state, event, time.monotonic())
+        self._state, effects = readiness.decide_readiness(self._state, event, time.monotonic())
         for effect in effects:
             match effect:
                 case readiness.AnnounceReady(status=status):
-                    self._notifier.ready(status)
-                    if self._ready is not None:
-                        self._ready(status)
-                        self._ready = None
+                    self._notifier.notify_ready(status)
+                    if self._on_ready is not None:
+                        self._on_ready(status)
+                        self._on_ready = None
                 case readiness.NotifyStatus(status=status):
-                    self._notifier.status(status)
-                case readiness.AskRoot():
-                    self._ask_root()
+                    self._notifier.notify_status(status)
+                case readiness.PingRoot():
+                    self._ping_root()
                 case readiness.FeedWatchdog():
-                    self._notifier.watchdog()
+                    self._notifier.ping_watchdog()
                 case _:
                     assert_never(effect)
 
-    def changed(self, change: Changed) -> None:
+    def handle_change(self, change: TreeChanged) -> None:
         """Handle a change that the root has reported."""
-        self.take(readiness.RootAnswered())
+        self.handle_event(readiness.RootAnswered())
         if any(actor.name == BALANCER and actor.state == ActorState.RUNNING for actor in change.actors):
-            self.take(readiness.BalancerListens())
+            self.handle_event(readiness.BalancerListens())
         if change.agents:
-            self.take(readiness.AgentsChanged(is_waiting={each.agent: bool(each.waits_for) for each in change.agents}))
+            self.handle_event(
+                readiness.AgentsChanged(is_waiting={each.agent: bool(each.waits_for) for each in change.agents})
+            )
         if change.members:
             # For the manager, a member whose state is unknown does not serve yet.
             states = {
@@ -83,16 +85,16 @@ class ServiceManager:
                 for each in change.members
             }
             completed = frozenset(each.member for each in change.members if each.completed)
-            self.take(readiness.MembersChanged(states=states, completed=completed))
+            self.handle_event(readiness.MemberStatesChanged(states=states, completed_members=completed))
 
-    def reloading(self) -> None:
+    def notify_reloading(self) -> None:
         """Notify that the launcher reads the configuration again."""
-        self._notifier.reloading()
+        self._notifier.notify_reloading()
 
-    def reloaded(self, spec: ClusterSpec) -> None:
-        """Notify that the reading is over, and that this specification holds now. It may be the former one."""
-        self.take(readiness.ReloadCompleted(spec=spec))
+    def notify_reloaded(self, spec: ClusterSpec) -> None:
+        """Notify that the reload is over, and that this specification is in force. It may be the previous one."""
+        self.handle_event(readiness.ReloadCompleted(spec=spec))
 
-    def stopping(self, status: str) -> None:
-        """Notify that the launcher ends in order."""
-        self._notifier.stopping(status)
+    def notify_stopping(self, status: str) -> None:
+        """Notify that the launcher is shutting down gracefully."""
+        self._notifier.notify_stopping(status)

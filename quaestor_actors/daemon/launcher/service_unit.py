@@ -9,28 +9,28 @@ from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.core.member.limits import LAUNCHER_GROUP
 
 
-def start_command(launcher: int) -> str | None:
+def find_start_command(launcher_pid: int) -> str | None:
     """Return the command that starts a launcher's service again; None: it runs as no service, or has ended."""
     try:
-        groups = Path(f"/proc/{launcher}/cgroup").read_text(encoding="utf-8", errors="replace")
-        environ = systemd.environment_of(launcher)
+        cgroups = Path(f"/proc/{launcher_pid}/cgroup").read_text(encoding="utf-8", errors="replace")
+        environ = systemd.read_process_environment(launcher_pid)
     except OSError:
         return None
-    return command_for(groups, environ, launcher)
+    return build_start_command(cgroups, environ, launcher_pid)
 
 
-def command_for(groups: str, environ: Mapping[str, str], launcher: int) -> str | None:
+def build_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: int) -> str | None:
     """Return the command that starts the service of a process again; None: systemd has not started the process itself.
 
     Args:
-        groups: the process's control groups, as in cgroups(7).
+        cgroups: the process's control groups, as in cgroups(7).
         environ: its environment. Everything that a service starts inherits it.
-        launcher: its pid.
+        launcher_pid: its pid.
     """
-    if not systemd.has_started(launcher, environ):
+    if not systemd.is_started_by_systemd(launcher_pid, environ):
         return None
     paths = (
-        line.split(":", 2)[2].removesuffix(f"/{LAUNCHER_GROUP}") for line in groups.splitlines() if line.count(":") > 1
+        line.split(":", 2)[2].removesuffix(f"/{LAUNCHER_GROUP}") for line in cgroups.splitlines() if line.count(":") > 1
     )
     found = next((path for path in paths if path.endswith(".service")), None)
     if found is None:

@@ -12,7 +12,7 @@ import sys
 from types import FrameType
 from typing import Self
 
-HANDLED = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
+HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 
 
 def _do_nothing(_number: int, _frame: FrameType | None) -> None:
@@ -20,42 +20,42 @@ def _do_nothing(_number: int, _frame: FrameType | None) -> None:
 
 
 class SignalPipe:
-    """While open, the handled signals are numbers to read from `fd`, and have no other effect."""
+    """A context manager that turns the handled signals into numbers to read from `fd`, with no other effect."""
 
     def __init__(self) -> None:
-        """Prepare; `with` turns it on. Only for the main thread."""
+        """Create the pipe; `with` installs the handlers. Only for the main thread."""
         self.fd, self._write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self._former_handlers: dict[int, signal._HANDLER] = {}
-        self._is_on = False
+        self._previous_handlers: dict[int, signal._HANDLER] = {}
+        self._is_installed = False
         # A forked actor system must not write to the pipe.
-        os.register_at_fork(after_in_child=self._leave_child)
+        os.register_at_fork(after_in_child=self._reset_signals_in_child)
 
     def __enter__(self) -> Self:
-        """Take the signals over. A signal that the parent process had set to be ignored (nohup) stays ignored."""
-        self._former_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
-        for number in HANDLED:
+        """Install the handlers. A signal that the parent process had set to be ignored (nohup) stays ignored."""
+        self._previous_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
+        for number in HANDLED_SIGNALS:
             if signal.getsignal(number) is not signal.SIG_IGN:
-                self._former_handlers[number] = signal.signal(number, _do_nothing)
-        self._is_on = True
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
+                self._previous_handlers[number] = signal.signal(number, _do_nothing)
+        self._is_installed = True
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Restore the former handlers."""
-        self._is_on = False
-        signal.set_wakeup_fd(self._former_fd)
-        for number, handler in self._former_handlers.items():
+        """Restore the previous handlers."""
+        self._is_installed = False
+        signal.set_wakeup_fd(self._previous_fd)
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
         os.close(self.fd)
         os.close(self._write_fd)
 
-    def _leave_child(self) -> None:
-        if not self._is_on:
+    def _reset_signals_in_child(self) -> None:
+        if not self._is_installed:
             return
         signal.set_wakeup_fd(-1)
-        for number in self._former_handlers:
+        for number in self._previous_handlers:
             signal.signal(number, signal.SIG_DFL)
-        self._is_on = False
+        self._is_installed = False
 
     def read(self) -> set[signal.Signals]:
         """Return the signals that came since the last call."""
@@ -69,12 +69,12 @@ class Terminal:
     """The terminal of standard error, if the launcher was started from one."""
 
     def __init__(self) -> None:
-        """Look whether there is a terminal now."""
-        self._was_there = sys.stderr.isatty()
+        """Record whether standard error is a terminal now."""
+        self._had_terminal = sys.stderr.isatty()
 
     def is_closed(self) -> bool:
         """Return whether there was a terminal, and it was closed."""
-        if not self._was_there:
+        if not self._had_terminal:
             return False
         try:
             os.tcgetpgrp(sys.stderr.fileno())

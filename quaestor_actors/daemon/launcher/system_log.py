@@ -6,51 +6,54 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.disk_faults import fault_of
-from quaestor_actors.adapters.output.output_file import IN_MEMORY, OutputFile
+from quaestor_actors.adapters.machine.disk_errors import find_write_error
+from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY, OutputFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.process_id import ProcessId
 
 MAX_BYTES = 10_000_000
-"""A longer log is moved to `system.log.1`."""
-LOOK_S = 1.0
-RETRY_S = 30.0
-"""After a rotation has failed, as each one copies the file. Output in memory is not kept waiting so long."""
+"""The size above which the log is moved to `system.log.1`."""
+CHECK_INTERVAL_S = 1.0
+ROTATION_RETRY_S = 30.0
+"""The seconds before a failed rotation is retried, because each attempt copies the file.
+
+Output in memory does not wait that long.
+"""
 
 
 class SystemLog:
     """The log file of one tree. All of its actors have the file open."""
 
-    def __init__(self, path: Path, admin: ProcessId, say: Callable[[str], None]) -> None:
+    def __init__(self, path: Path, admin: ProcessId, report: Callable[[str], None]) -> None:
         """Take the file's path, the process of the administrator, and a function that gets lines for the user."""
         self._path = path
         self._file = OutputFile(path, admin)
-        self._say = say
-        self._look_at = self._rotate_at = 0.0
+        self._report = report
+        self._next_check_at = self._next_rotation_at = 0.0
         self._has_failed = False
 
-    def keep(self) -> None:
-        """Check the file, if it is time to."""
+    def maintain(self) -> None:
+        """Restore and rotate the file as needed, if the next check is due."""
         now = time.monotonic()
-        if now < self._look_at:
+        if now < self._next_check_at:
             return
-        self._look_at = now + LOOK_S
+        self._next_check_at = now + CHECK_INTERVAL_S
         try:
-            mishap = self._file.look()
-            if mishap is not None and mishap.what != IN_MEMORY:
-                self._say(f"{self._path} was removed or renamed, and is written again")
-            if now >= self._rotate_at:
-                self._rotate_at = now + RETRY_S
+            problem = self._file.check_file()
+            if problem is not None and problem.label != LOG_IN_MEMORY:
+                self._report(f"{self._path} was removed or renamed, and is written again")
+            if now >= self._next_rotation_at:
+                self._next_rotation_at = now + ROTATION_RETRY_S
                 self._file.rotate(max_bytes=MAX_BYTES, files=1)
-                self._rotate_at, self._has_failed = now, False
+                self._next_rotation_at, self._has_failed = now, False
         except LogRotationError as error:
-            # For a full or broken disk, `RuntimeFiles` reports one fault for all files.
-            if not self._has_failed and not fault_of(self._path.parent):
-                self._say(str(error))
+            # For a full or broken disk, `RuntimeFiles` reports one error for all files.
+            if not self._has_failed and not find_write_error(self._path.parent):
+                self._report(str(error))
             self._has_failed = True
 
     def close(self) -> None:
         """Move the last output, now that the actors have ended, and close the file."""
-        self._look_at = 0.0
-        self.keep()
+        self._next_check_at = 0.0
+        self.maintain()
         self._file.close()

@@ -1,1 +1,1 @@
-"""The root actor, and all that it keeps."""
+"""The root actor and its parts."""

@@ -27,28 +27,28 @@ from quaestor_actors.actors.messages.metrics import StartMetrics
 from quaestor_actors.actors.messages.notifier import StartNotifier
 from quaestor_actors.actors.messages.prober import StartProber
 from quaestor_actors.actors.messages.registry import StartRegistry
-from quaestor_actors.actors.messages.supervision import Identity, StartCarrier
+from quaestor_actors.actors.messages.supervision import ActorIdentity, StartCarrier
 from quaestor_actors.actors.messages.user_actor import StartUserActor
 from quaestor_actors.actors.registry.registry_actor import CarriedRegistry, RegistryActor
-from quaestor_actors.core.agent.rules import rules_of
-from quaestor_actors.core.changes.progress import Progress
-from quaestor_actors.core.diagnosis.certificates import certificates_of
-from quaestor_actors.core.etcd.agent import find_kept_etcd
-from quaestor_actors.core.etcd.space import derive_rules
-from quaestor_actors.core.hosts.floating import floating_of
-from quaestor_actors.core.hosts.grants import StepTurn
-from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.core.agent.rules import build_member_rules
+from quaestor_actors.core.changes.progress import ChangeProgress
+from quaestor_actors.core.diagnosis.certificates import list_certificates
+from quaestor_actors.core.etcd.agent import find_managed_etcd
+from quaestor_actors.core.etcd.space import derive_space_rules
+from quaestor_actors.core.hosts.floating import list_placeable_agents
+from quaestor_actors.core.hosts.grants import StepPermit
+from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.child_actors import ChildSpec, RestartRule
-from quaestor_actors.core.tree.user_actor_hosts import actors_here
-from quaestor_actors.daemon.root.changes import RootChanges
+from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
+from quaestor_actors.daemon.root.changes import ChangeRunner
 
 if TYPE_CHECKING:
-    from quaestor_actors.core.xds.bootstrap import ControlPlane
+    from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
 
 REGISTRY = "registry"
 BALANCER = "balancer"
@@ -59,36 +59,36 @@ COORDINATOR = "coordinator"
 HOSTS = "hosts"
 KEEPER = "keeper"
 AGENTS = "agents"
-"""The carrier of the agents' supervisors."""
+"""The name of the carrier of the agents' supervisors."""
 PROBER = "prober"
 STOP_MARGIN_S = 5.0
 """The time that an actor may need to stop, beyond the deadlines of its members."""
-STOP_MARGIN_FOR_MEMBER_S = 0.02
-"""More time for each member of the cluster: all members that end at the same time share the machine's processors."""
+STOP_MARGIN_PER_MEMBER_S = 0.02
+"""The additional time to stop for each member: all members that end at the same time share the machine's CPUs."""
 STOP_TRIES = 3
 
 
-def agent_name(agent_type: str) -> str:
+def format_supervisor_name(agent_type: str) -> str:
     """Return the name of the actor that supervises an agent."""
     return f"agent/{agent_type}"
 
 
-def user_actor_name(name: str) -> str:
+def format_user_actor_name(name: str) -> str:
     """Return the name of a user actor in the tree."""
     return f"actor/{name}"
 
 
-def has_checks(agents: Iterable[AgentSpec]) -> bool:
+def has_health_checks(agents: Iterable[AgentSpec]) -> bool:
     """Return whether the members of any agent are checked."""
     return any(agent.probe.kind is not ProbeKind.NONE for agent in agents)
 
 
-def load_actors(spec: ClusterSpec) -> None:
+def preload_actor_modules(spec: ClusterSpec) -> None:
     """Import the actors of this cluster that use gRPC, and what they need for TLS.
 
-    The guardian does so once, and each root and its children share that.
+    The launcher does so once, and each root and its children share the modules.
     """
-    if has_checks(agent for agent in spec.agents if not agent.is_builtin_balancer):
+    if has_health_checks(agent for agent in spec.agents if not agent.is_builtin_balancer):
         import quaestor_actors.actors.agent.prober  # noqa: PLC0415
     if spec.balancer is not None:
         import quaestor_actors.actors.balancer.balancer_actor  # noqa: PLC0415
@@ -107,20 +107,20 @@ class ChildPlans:
 
     def __init__(self, start: StartRoot, is_open: Callable[[str], bool]) -> None:
         """Take the root's first message, and a function that returns whether an agent's members may start."""
-        self._start = start
-        self._removed = [each for each in start.former if self._state_file(each).exists()]
-        self.changes = RootChanges(start.spec, start.change, self._removed)
-        self.spec = self.changes.running
-        self._is_open = is_open
-        self.turns: Mapping[str, StepTurn] = {}
-        """What the coordinator has said about each floating one-off step."""
-        self.given: dict[str, AgentPlan] = {}
+        self._start_message = start
+        self._removed_agents = [each for each in start.removed_agents if self._get_state_path(each).exists()]
+        self.changes = ChangeRunner(start.spec, start.change, self._removed_agents)
+        self.spec = self.changes.running_spec
+        self._is_gate_open = is_open
+        self.step_permits: Mapping[str, StepPermit] = {}
+        """The coordinator's token and answer for each floating one-off step, by agent."""
+        self.initial_plans: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
         self.grant = 0
-        """Number of the last grant, which `spec` contains."""
-        self._has_agents = bool(start.former)
-        """Whether there was ever an agent: members of a former one may still have to be stopped."""
-        self._has_checks = has_checks(start.former)
+        """The number of the last grant, which `spec` contains."""
+        self._has_agents = bool(start.removed_agents)
+        """Whether there was ever an agent: members of a previous one may still have to be stopped."""
+        self._has_health_checks = has_health_checks(start.removed_agents)
         """Whether the members of any agent were ever checked."""
 
     @property
@@ -133,14 +133,18 @@ class ChildPlans:
         self._spec = spec
         agents = (agent for agent in spec.agents if not agent.is_builtin_balancer)
         # Computed here, as they are needed after each message of each child.
-        self.agents: Mapping[str, AgentSpec] = {agent_name(agent.agent_type): agent for agent in agents}
+        self.agents: Mapping[str, AgentSpec] = {format_supervisor_name(agent.agent_type): agent for agent in agents}
         """The agents by the names of their supervisors."""
-        self.user_actors: Mapping[str, ActorSpec] = {user_actor_name(n): a for n, a in actors_here(spec).items()}
+        self.user_actors: Mapping[str, ActorSpec] = {
+            format_user_actor_name(n): a for n, a in select_local_actors(spec).items()
+        }
         """The user actors of this host, by their names in the tree."""
-        self._control_plane = _control_plane_for_members(spec)
-        good = None if self.changes.change is None else self.changes.change.former
-        self._one_offs = self.changes.wanted.one_off_steps | (frozenset() if good is None else good.one_off_steps)
-        self._one_offs |= frozenset(self.changes.late_runs)
+        self._control_plane = _find_member_control_plane(spec)
+        good = None if self.changes.change is None else self.changes.change.previous_spec
+        self._one_off_steps = self.changes.desired_spec.one_off_steps | (
+            frozenset() if good is None else good.one_off_steps
+        )
+        self._one_off_steps |= frozenset(self.changes.late_runs)
 
     @property
     def balancers(self) -> list[str]:
@@ -148,55 +152,55 @@ class ChildPlans:
         count = 0 if self.spec.balancer is None else self.spec.balancer.frontends
         return [BALANCER if number == 1 else f"{BALANCER}/{number}" for number in range(1, count + 1)]
 
-    def all(self) -> list[ChildPlan]:
+    def build_all_plans(self) -> list[ChildPlan]:
         """Return a plan for each child, in the order in which they are created."""
         # An agent stops before the agents that it depends on. The registry stops last, as every stop deregisters
         # members.
-        ranks = {name: rank + 1 for name, rank in cluster_agents.stop_ranks(self.spec.agents).items()}
+        ranks = {name: rank + 1 for name, rank in cluster_agents.compute_stop_ranks(self.spec.agents).items()}
         awaited = {name for agent in self.spec.agents for name, _ in agent.depends_on}
         last = max(ranks.values(), default=0) + 1
         self._has_agents = self._has_agents or bool(self.agents)
         # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
-        plans = [self._carrier(rank=last + 1)] if self._has_agents else []
-        self._has_checks = self._has_checks or has_checks(self.agents.values())
-        if self._has_checks:
-            plans.append(self._prober(rank=last))
-        plans.append(self._registry(rank=last))
+        plans = [self._plan_carrier(rank=last + 1)] if self._has_agents else []
+        self._has_health_checks = self._has_health_checks or has_health_checks(self.agents.values())
+        if self._has_health_checks:
+            plans.append(self._plan_prober(rank=last))
+        plans.append(self._plan_registry(rank=last))
         if self.spec.hosts and self.spec.stores:
-            plans.append(self._coordinator(rank=last))
-        if find_kept_etcd(self.spec) is not None:
-            plans.append(self._keeper())
+            plans.append(self._plan_coordinator(rank=last))
+        if find_managed_etcd(self.spec) is not None:
+            plans.append(self._plan_keeper())
         if self.spec.has_other_hosts:
-            plans.append(self._hosts(rank=last))
-        margin_s = STOP_MARGIN_FOR_MEMBER_S * self._members
+            plans.append(self._plan_hosts_actor(rank=last))
+        margin_s = STOP_MARGIN_PER_MEMBER_S * self._member_count
         for name, agent in self.agents.items():
-            plans.append(self._agent(name, agent, rank=ranks[agent.agent_type], margin_s=margin_s))
+            plans.append(self._plan_agent_supervisor(name, agent, rank=ranks[agent.agent_type], margin_s=margin_s))
         rank = ranks[LOAD_BALANCER] if LOAD_BALANCER in awaited else 0
-        plans += [self._balancer(name, number, rank=rank) for number, name in enumerate(self.balancers, start=1)]
-        plans += [self._user_actor(name, spec) for name, spec in self.user_actors.items()]
+        plans += [self._plan_balancer(name, number, rank=rank) for number, name in enumerate(self.balancers, start=1)]
+        plans += [self._plan_user_actor(name, spec) for name, spec in self.user_actors.items()]
         if self.spec.metrics is not None:
-            plans.append(self._metrics())
+            plans.append(self._plan_metrics())
         if self.spec.api is not None:
-            plans.append(self._api())
+            plans.append(self._plan_api())
         if self.spec.notify:
-            plans.append(self._notifier(rank=last))
+            plans.append(self._plan_notifier(rank=last))
         return plans
 
-    def former(self) -> list[ChildPlan]:
+    def plan_removed_agents(self) -> list[ChildPlan]:
         """Return a plan for the supervisor of each agent that is no longer configured and has left a state file."""
-        left = {agent_name(each.agent_type): each for each in self._removed}
+        left = {format_supervisor_name(each.agent_type): each for each in self._removed_agents}
         return [
-            self._agent(name, agent, rank=0, margin_s=STOP_MARGIN_FOR_MEMBER_S * agent.process_count)
+            self._plan_agent_supervisor(name, agent, rank=0, margin_s=STOP_MARGIN_PER_MEMBER_S * agent.process_count)
             for name, agent in left.items()
         ]
 
-    def agent_plan(self, name: str) -> AgentPlan:
+    def build_agent_plan(self, name: str) -> AgentPlan:
         """Return the plan of the agent whose supervisor has this name."""
-        return self._plan_of(self.agents[name])
+        return self._build_plan_from_spec(self.agents[name])
 
-    def _plan_of(self, agent: AgentSpec) -> AgentPlan:
-        rules = rules_of(agent, self.spec, processors=os.cpu_count() or 1)
-        is_kept = agent.agent_type in self.changes.configured
+    def _build_plan_from_spec(self, agent: AgentSpec) -> AgentPlan:
+        rules = build_member_rules(agent, self.spec, cpu_count=os.cpu_count() or 1)
+        is_kept = agent.agent_type in self.changes.configured_agents
         grant = 0 if agent.floating is None else self.grant
         plan = AgentPlan(
             spec=agent,
@@ -205,47 +209,51 @@ class ChildPlans:
             grant=grant,
             control_plane=self._control_plane,
             host=self.spec.host,
-            turn=self.turns.get(agent.agent_type, StepTurn()),
-            held=self.changes.held.get(agent.agent_type, ""),
+            step_permit=self.step_permits.get(agent.agent_type, StepPermit()),
+            hold_reason=self.changes.hold_reasons.get(agent.agent_type, ""),
         )
         progress = self.changes.progress
         return plan if progress is None or not is_kept else self._add_change(plan, progress)
 
     def _is_one_off(self, agent: AgentSpec) -> bool:
         return (
-            agent.agent_type in self._one_offs and agent.job is None and agent.restart.type is not RestartType.PERMANENT
+            agent.agent_type in self._one_off_steps
+            and agent.job is None
+            and agent.restart.type is not RestartType.PERMANENT
         )
 
-    def _add_change(self, plan: AgentPlan, progress: Progress) -> AgentPlan:
+    def _add_change(self, plan: AgentPlan, progress: ChangeProgress) -> AgentPlan:
         agent, change = plan.spec, progress.change
-        most = None if change.canary is None else change.canary.members_of(agent)
-        plan = replace(plan, change=change.number, most=most)
-        if change.former is None or agent.job is not None:
+        most = None if change.canary is None else change.canary.count_for_agent(agent)
+        plan = replace(plan, change=change.number, max_changed_members=most)
+        if change.previous_spec is None or agent.job is not None:
             return plan
-        former = self.changes.good.get(agent.agent_type)
-        if former is not None and agent.floating is not None:
+        previous = self.changes.last_good_agents.get(agent.agent_type)
+        if previous is not None and agent.floating is not None:
             # The coordinator decides which members run here, whatever the configuration is.
-            is_unplaced = bool(agent.step_digest) and former.floating is not None and not former.step_digest
-            former = replace(former, numbers=() if is_unplaced else agent.numbers, tokens=agent.tokens)
+            is_unplaced = bool(agent.step_digest) and previous.floating is not None and not previous.step_digest
+            previous = replace(previous, numbers=() if is_unplaced else agent.numbers, tokens=agent.tokens)
         return replace(
             plan,
-            former=former,
-            former_rules=None if former is None else rules_of(former, change.former, processors=os.cpu_count() or 1),
-            is_new=former is None,
-            stage=progress.stage_of(agent.agent_type),
-            released=frozenset() if former is None else progress.released.intersection(former.members),
+            previous=previous,
+            previous_rules=None
+            if previous is None
+            else build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1),
+            is_new=previous is None,
+            stage=progress.get_agent_stage(agent.agent_type),
+            released=frozenset() if previous is None else progress.released_members.intersection(previous.members),
             failure=progress.failure,
         )
 
-    def with_leftovers(self) -> frozenset[str]:
+    def find_supervisors_with_leftovers(self) -> frozenset[str]:
         """Return the supervisors whose members end with the cluster, and that may have some: they have a state file."""
         ending = (each for each in self.agents.items() if each[1].shutdown_action is ShutdownAction.KILL)
-        return frozenset(name for name, agent in ending if self._state_file(agent).exists())
+        return frozenset(name for name, agent in ending if self._get_state_path(agent).exists())
 
-    def _state_file(self, agent: AgentSpec) -> Path:
-        return self._start.state_directory / f"{agent.agent_type}.json"
+    def _get_state_path(self, agent: AgentSpec) -> Path:
+        return self._start_message.state_directory / f"{agent.agent_type}.json"
 
-    def static_registrations(self) -> tuple[Registration, ...]:
+    def list_static_registrations(self) -> tuple[Registration, ...]:
         """Return the services that run outside of the cluster, and that the registry lists while the cluster runs."""
         return tuple(
             Registration(
@@ -258,7 +266,7 @@ class ChildPlans:
             for port in agent.ports
         )
 
-    def tls_of_services(self) -> dict[str, ClientTls]:
+    def collect_service_tls(self) -> dict[str, ClientTls]:
         """Return the TLS settings for connections to services, by service name, from the agents configured here."""
         balanced = self.spec.balancer.agents if self.spec.balancer is not None else ()
         agents = (*self.spec.agents, *balanced)
@@ -266,13 +274,13 @@ class ChildPlans:
         others = {agent.agent_type: agent.tls for agent in balanced if agent.use_tls and not agent.service_names}
         return others | known
 
-    def _plan(
+    def _build_child_plan(
         self,
         name: str,
         actor_class: type[TreeActor],
         *,
         rank: int,
-        first: Callable[[int], Any],
+        build_first_message: Callable[[int], Any],
         stop_s: float | None = None,
         **details: Any,
     ) -> ChildPlan:
@@ -282,203 +290,225 @@ class ChildPlans:
             name=name,
             stop_rank=rank,
             stop_deadline_s=(stop_s or 0.0) + STOP_MARGIN_S,
-            stop_tries=STOP_TRIES if keeps_processes else 1,
+            max_stop_attempts=STOP_TRIES if keeps_processes else 1,
             **details,
         )
-        return ChildPlan(spec=spec, actor_class=actor_class, first_message=first)
+        return ChildPlan(spec=spec, actor_class=actor_class, first_message=build_first_message)
 
-    def _identity(self, name: str, incarnation: int) -> Identity:
-        return Identity(cluster=self.spec.name, name=name, incarnation=incarnation, log_level=self.spec.log_level)
+    def _build_identity(self, name: str, incarnation: int) -> ActorIdentity:
+        return ActorIdentity(cluster=self.spec.name, name=name, incarnation=incarnation, log_level=self.spec.log_level)
 
-    def _carrier(self, *, rank: int) -> ChildPlan:
-        def first(incarnation: int) -> StartCarrier:
-            return StartCarrier(identity=self._identity(AGENTS, incarnation))
+    def _plan_carrier(self, *, rank: int) -> ChildPlan:
+        def build_first_message(incarnation: int) -> StartCarrier:
+            return StartCarrier(identity=self._build_identity(AGENTS, incarnation))
 
-        return self._plan(AGENTS, Carrier, rank=rank, first=first, members=self._members, is_asked=True)
+        return self._build_child_plan(
+            AGENTS,
+            Carrier,
+            rank=rank,
+            build_first_message=build_first_message,
+            member_count=self._member_count,
+            needs_pings=True,
+        )
 
-    def _prober(self, *, rank: int) -> ChildPlan:
+    def _plan_prober(self, *, rank: int) -> ChildPlan:
         from quaestor_actors.actors.agent.prober import ProberActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartProber:
-            identity = self._identity(PROBER, incarnation)
-            return StartProber(identity=identity, directory=self._start.state_directory)
+        def build_first_message(incarnation: int) -> StartProber:
+            identity = self._build_identity(PROBER, incarnation)
+            return StartProber(identity=identity, directory=self._start_message.state_directory)
 
-        return self._plan(PROBER, ProberActor, rank=rank, first=first, members=self._members, is_asked=True)
+        return self._build_child_plan(
+            PROBER,
+            ProberActor,
+            rank=rank,
+            build_first_message=build_first_message,
+            member_count=self._member_count,
+            needs_pings=True,
+        )
 
     @property
-    def _members(self) -> int:
-        """How many members this host keeps. All of them share a carrier, a prober and the processors."""
+    def _member_count(self) -> int:
+        """The number of members on this host. All of them share a carrier, a prober and the CPUs."""
         return sum(agent.process_count for agent in self.agents.values())
 
-    def _registry(self, *, rank: int) -> ChildPlan:
-        def first(incarnation: int) -> StartRegistry:
+    def _plan_registry(self, *, rank: int) -> ChildPlan:
+        def build_first_message(incarnation: int) -> StartRegistry:
             return StartRegistry(
-                identity=self._identity(REGISTRY, incarnation),
-                awaited=frozenset(agent.agent_type for agent in self.agents.values()),
-                static=self.static_registrations(),
+                identity=self._build_identity(REGISTRY, incarnation),
+                awaited_owners=frozenset(agent.agent_type for agent in self.agents.values()),
+                static_registrations=self.list_static_registrations(),
                 stores=self.spec.stores,
-                tls=self.tls_of_services(),
-                directory=self._start.state_directory,
+                tls=self.collect_service_tls(),
+                directory=self._start_message.state_directory,
                 other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
-                space_rules=derive_rules(self.spec),
+                space_rules=derive_space_rules(self.spec),
             )
 
         if self._has_agents and not self.spec.stores:
-            return self._plan(REGISTRY, CarriedRegistry, rank=rank, first=first, carrier=AGENTS)
-        return self._plan(REGISTRY, RegistryActor, rank=rank, first=first)
+            return self._build_child_plan(
+                REGISTRY, CarriedRegistry, rank=rank, build_first_message=build_first_message, carrier=AGENTS
+            )
+        return self._build_child_plan(REGISTRY, RegistryActor, rank=rank, build_first_message=build_first_message)
 
-    def _coordinator(self, *, rank: int) -> ChildPlan:
+    def _plan_coordinator(self, *, rank: int) -> ChildPlan:
         from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartCoordinator:
+        def build_first_message(incarnation: int) -> StartCoordinator:
             return StartCoordinator(
-                identity=self._identity(COORDINATOR, incarnation),
+                identity=self._build_identity(COORDINATOR, incarnation),
                 host=self.spec.host,
                 hosts=tuple(host.name for host in self.spec.hosts),
-                floating=floating_of(self.spec),
+                floating_agents=list_placeable_agents(self.spec),
                 store=self.spec.stores[0],
-                directory=self._start.state_directory,
+                directory=self._start_message.state_directory,
             )
 
-        return self._plan(COORDINATOR, CoordinatorActor, rank=rank, first=first)
+        return self._build_child_plan(COORDINATOR, CoordinatorActor, rank=rank, build_first_message=build_first_message)
 
-    def _keeper(self) -> ChildPlan:
+    def _plan_keeper(self) -> ChildPlan:
         from quaestor_actors.actors.registry.keeper_actor import KeeperActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartKeeper:
-            if (agent := find_kept_etcd(self.spec)) is None:
+        def build_first_message(incarnation: int) -> StartKeeper:
+            if (agent := find_managed_etcd(self.spec)) is None:
                 raise RuntimeError("a keeper is created only where the cluster runs an etcd")
-            return StartKeeper(identity=self._identity(KEEPER, incarnation), agent=agent, store=self.spec.stores[0])
-
-        # Whatever happens to it, etcd and the cluster go on.
-        return self._plan(KEEPER, KeeperActor, rank=0, first=first, restart_rule=RestartRule())
-
-    def _hosts(self, *, rank: int) -> ChildPlan:
-        from quaestor_actors.actors.hosts.hosts_actor import HostsActor  # noqa: PLC0415
-
-        def first(incarnation: int) -> StartHosts:
-            return StartHosts(
-                identity=self._identity(HOSTS, incarnation),
-                hosts=self.spec.hosts,
-                own=self.spec.host,
-                directory=self._start.state_directory.parent,
-                log_directory=self._start.log_directory,
+            return StartKeeper(
+                identity=self._build_identity(KEEPER, incarnation), agent=agent, store=self.spec.stores[0]
             )
 
-        return self._plan(HOSTS, HostsActor, rank=rank, first=first)
+        # Whatever happens to the keeper, etcd and the cluster keep running.
+        return self._build_child_plan(
+            KEEPER, KeeperActor, rank=0, build_first_message=build_first_message, restart_rule=RestartRule()
+        )
 
-    def _balancer(self, name: str, number: int, *, rank: int) -> ChildPlan:
+    def _plan_hosts_actor(self, *, rank: int) -> ChildPlan:
+        from quaestor_actors.actors.hosts.hosts_actor import HostsActor  # noqa: PLC0415
+
+        def build_first_message(incarnation: int) -> StartHosts:
+            return StartHosts(
+                identity=self._build_identity(HOSTS, incarnation),
+                hosts=self.spec.hosts,
+                own_host=self.spec.host,
+                directory=self._start_message.state_directory.parent,
+                log_directory=self._start_message.log_directory,
+            )
+
+        return self._build_child_plan(HOSTS, HostsActor, rank=rank, build_first_message=build_first_message)
+
+    def _plan_balancer(self, name: str, number: int, *, rank: int) -> ChildPlan:
         from quaestor_actors.actors.balancer.balancer_actor import BalancerActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartBalancer:
+        def build_first_message(incarnation: int) -> StartBalancer:
             if self.spec.balancer is None:
                 raise RuntimeError("a balancer is created only where one is configured")
             return StartBalancer(
-                identity=self._identity(name, incarnation),
+                identity=self._build_identity(name, incarnation),
                 spec=self.spec.balancer,
                 number=number,
-                directory=self._start.state_directory,
+                directory=self._start_message.state_directory,
             )
 
-        return self._plan(name, BalancerActor, rank=rank, first=first)
+        return self._build_child_plan(name, BalancerActor, rank=rank, build_first_message=build_first_message)
 
-    def _metrics(self) -> ChildPlan:
+    def _plan_metrics(self) -> ChildPlan:
         from quaestor_actors.actors.metrics.metrics_actor import MetricsActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartMetrics:
+        def build_first_message(incarnation: int) -> StartMetrics:
             if self.spec.metrics is None:
                 raise RuntimeError("metrics are served only where that is configured")
-            identity, directory = self._identity(METRICS, incarnation), self._start.state_directory
-            certificates = certificates_of(self.spec)
+            identity, directory = self._build_identity(METRICS, incarnation), self._start_message.state_directory
+            certificates = list_certificates(self.spec)
             return StartMetrics(
                 identity=identity, spec=self.spec.metrics, directory=directory, certificates=certificates
             )
 
-        return self._plan(METRICS, MetricsActor, rank=0, first=first)
+        return self._build_child_plan(METRICS, MetricsActor, rank=0, build_first_message=build_first_message)
 
-    def _api(self) -> ChildPlan:
+    def _plan_api(self) -> ChildPlan:
         from quaestor_actors.web.api_actor import ApiActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartApi:
+        def build_first_message(incarnation: int) -> StartApi:
             if self.spec.api is None:
                 raise RuntimeError("the API is served only where that is configured")
-            identity, directory = self._identity(API, incarnation), self._start.state_directory.parent
+            identity, directory = self._build_identity(API, incarnation), self._start_message.state_directory.parent
             hosts = tuple(host.name for host in self.spec.hosts) or ("",)
-            logs = self._start.log_directory
+            logs = self._start_message.log_directory
             return StartApi(identity=identity, spec=self.spec.api, directory=directory, log_directory=logs, hosts=hosts)
 
-        return self._plan(API, ApiActor, rank=0, first=first)
+        return self._build_child_plan(API, ApiActor, rank=0, build_first_message=build_first_message)
 
-    def _notifier(self, *, rank: int) -> ChildPlan:
-        from quaestor_actors.actors.alerts.notifier_actor import LAST_S, Notifier  # noqa: PLC0415
+    def _plan_notifier(self, *, rank: int) -> ChildPlan:
+        from quaestor_actors.actors.alerts.notifier_actor import FINAL_SEND_TIMEOUT_S, NotifierActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartNotifier:
+        def build_first_message(incarnation: int) -> StartNotifier:
             return StartNotifier(
-                identity=self._identity(NOTIFIER, incarnation),
+                identity=self._build_identity(NOTIFIER, incarnation),
                 receivers=self.spec.notify,
-                certificates=certificates_of(self.spec),
+                certificates=list_certificates(self.spec),
                 host=self.spec.host if self.spec.has_other_hosts else "",
-                directory=self._start.state_directory.parent,
-                log_directory=self._start.log_directory,
+                directory=self._start_message.state_directory.parent,
+                log_directory=self._start_message.log_directory,
             )
 
-        return self._plan(
+        return self._build_child_plan(
             NOTIFIER,
-            Notifier,
-            # It stops late: why the cluster ends may be a message.
+            NotifierActor,
+            # It stops late, because it may have to report why the cluster stops.
             rank=rank,
-            first=first,
-            stop_s=LAST_S,
-            is_asked=True,
-            # Whatever happens to it, the cluster goes on.
+            build_first_message=build_first_message,
+            stop_s=FINAL_SEND_TIMEOUT_S,
+            needs_pings=True,
+            # Whatever happens to the notifier, the cluster keeps running.
             restart_rule=RestartRule(),
         )
 
-    def _user_actor(self, name: str, spec: ActorSpec) -> ChildPlan:
+    def _plan_user_actor(self, name: str, spec: ActorSpec) -> ChildPlan:
         from quaestor_actors.actors.user_actor import UserActor  # noqa: PLC0415
 
-        def first(incarnation: int) -> StartUserActor:
-            full_name = on_host(spec.name, self.spec.host)
-            return StartUserActor(identity=self._identity(name, incarnation), spec=spec, name=full_name)
+        def build_first_message(incarnation: int) -> StartUserActor:
+            full_name = qualify_with_host(spec.name, self.spec.host)
+            return StartUserActor(identity=self._build_identity(name, incarnation), spec=spec, name=full_name)
 
         restart_rule = RestartRule(restart=spec.restart, intensity=spec.intensity)
-        return self._plan(name, UserActor, rank=0, first=first, restart_rule=restart_rule)
+        return self._build_child_plan(
+            name, UserActor, rank=0, build_first_message=build_first_message, restart_rule=restart_rule
+        )
 
-    def _agent(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float) -> ChildPlan:
-        def first(incarnation: int) -> StartAgent:
+    def _plan_agent_supervisor(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float) -> ChildPlan:
+        def build_first_message(incarnation: int) -> StartAgent:
             # An agent that is no longer configured is created again if it ended before its members had stopped.
-            self.given[name] = self._plan_of(self.agents.get(name, agent))
+            self.initial_plans[name] = self._build_plan_from_spec(self.agents.get(name, agent))
             return StartAgent(
-                plan=self.given[name],
-                environment=self._start.environment,
-                state_path=self._state_file(agent),
-                log_directory=self._start.log_directory,
-                gate_open=name in self.agents and self._is_open(agent.agent_type),
-                fresh=incarnation == 1 and self._start.identity.incarnation == 1,
+                plan=self.initial_plans[name],
+                environment=self._start_message.environment,
+                state_path=self._get_state_path(agent),
+                log_directory=self._start_message.log_directory,
+                gate_open=name in self.agents and self._is_gate_open(agent.agent_type),
+                fresh=incarnation == 1 and self._start_message.identity.incarnation == 1,
             )
 
-        rules = rules_of(agent, self.spec, processors=1)
+        rules = build_member_rules(agent, self.spec, cpu_count=1)
         stop_s = rules.drain_s + rules.shutdown_deadline_s + margin_s
-        return self._plan(
+        return self._build_child_plan(
             name,
             AgentSupervisor,
             rank=rank,
-            first=first,
+            build_first_message=build_first_message,
             stop_s=stop_s,
-            members=self._members + agent.process_count,
-            # One that crashes again and again says nothing about the other agents, nor about the root.
+            member_count=self._member_count + agent.process_count,
+            # A supervisor that crashes again and again says nothing about the other agents, nor about the root.
             restart_rule=RestartRule(),
             carrier=AGENTS,
         )
 
 
-def _control_plane_for_members(spec: ClusterSpec) -> ControlPlane | None:
+def _find_member_control_plane(spec: ClusterSpec) -> ControlPlaneTarget | None:
     """Return where members find services by xDS; None: nowhere, or the balancer asks clients for a certificate."""
     balancer = spec.balancer
     if balancer is None or balancer.xds is None or balancer.enforce_mutual_tls:
         return None
-    from quaestor_actors.adapters.connections.tls import system_roots  # noqa: PLC0415
-    from quaestor_actors.core.xds.bootstrap import control_plane  # noqa: PLC0415
+    from quaestor_actors.adapters.connections.tls import find_system_roots  # noqa: PLC0415
+    from quaestor_actors.core.xds.bootstrap import build_control_plane_target  # noqa: PLC0415
 
-    plane = control_plane(spec, balancer, balancer.xds, system_roots=system_roots)
-    return replace(plane, node=on_host("", spec.host))
+    plane = build_control_plane_target(spec, balancer, balancer.xds, system_roots=find_system_roots)
+    return replace(plane, node=qualify_with_host("", spec.host))

@@ -17,21 +17,21 @@ from quaestor_actors.actors.messages.view import (
     LocationView,
     RegistryView,
 )
-from quaestor_actors.core.changes.plan import Plan, summed_up
+from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.tree.child_actors import ActorState
 
 RING_NAME = "cluster.events"
 
-_LOCATION_BEFORE = {"withheld": "offered", "ejected": "offered", "restored": "ejected"}
-_BACK = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
-_ENDED = frozenset(
+_PREVIOUS_LOCATION_STATES = {"withheld": "offered", "ejected": "offered", "restored": "ejected"}
+_RECOVERED_STATES = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
+_ENDED_STATES = frozenset(
     {ActorState.CRASHED.value, ActorState.BACKING_OFF.value, ActorState.FAILED.value, ActorState.DONE.value}
 )
 
 
-class RootEvents:
-    """The event ring of a root."""
+class RootEventRecorder:
+    """Writes the root's events to its event ring."""
 
     def __init__(self, owner: TreeActor, *, cluster: str, log_directory: Path) -> None:
         """Set the file; nothing is written yet."""
@@ -39,22 +39,24 @@ class RootEvents:
         self._ring = EventRing(owner, log_directory / RING_NAME)
         self._phase: str | None = None
 
-    def cluster(self, phase: str, reason: str) -> None:
+    def record_cluster_phase(self, phase: str, reason: str) -> None:
         """Record that the cluster runs, stops or has stopped. A phase that is recorded already is not repeated."""
         if phase == self._phase:
             return
         before, self._phase = self._phase, phase
-        self._ring.write([self._event(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)])
+        self._ring.write(
+            [self._build_event(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)]
+        )
 
-    def retry(self) -> None:
-        """Write the events that wait."""
+    def retry_pending_writes(self) -> None:
+        """Try again to write the events that wait in memory."""
         self._ring.write(())
 
-    def actors(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
+    def record_actor_changes(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
         """Record which actors have failed or were replaced, but not that all start and stop with the cluster."""
-        self._ring.write(of_actors(before, after, at=self._ring.now))
+        self._ring.write(derive_actor_events(before, after, at=self._ring.now))
 
-    def registry(self, before: RegistryView | None, after: RegistryView) -> None:
+    def record_registry_state(self, before: RegistryView | None, after: RegistryView) -> None:
         """Record the state of the connection to a shared store."""
         if after.store == "memory":
             return
@@ -62,14 +64,14 @@ class RootEvents:
         if was != after.state:
             reason = f"{after.store}: {after.reason}" if after.reason else after.store
             self._ring.write(
-                [self._event(EventKind.REGISTRY, "registry", before=was, after=after.state, reason=reason)]
+                [self._build_event(EventKind.REGISTRY, "registry", before=was, after=after.state, reason=reason)]
             )
 
-    def waits_for_port(self, actor: str, trouble: str) -> None:
+    def record_listen_error(self, actor: str, error: str) -> None:
         """Record why an actor cannot listen."""
-        self._ring.write([self._event(EventKind.ACTOR, actor, before=None, after="waiting", reason=trouble)])
+        self._ring.write([self._build_event(EventKind.ACTOR, actor, before=None, after="waiting", reason=error)])
 
-    def coordination(self, before: CoordinationView | None, after: CoordinationView) -> None:
+    def record_coordination(self, before: CoordinationView | None, after: CoordinationView) -> None:
         """Record a new coordinator, and a lost or restored connection to the store that several hosts share."""
         was = "" if before is None else before.coordinator
         if was != after.coordinator:
@@ -77,40 +79,42 @@ class RootEvents:
             reason = (
                 "the store does not answer" if after.trouble and not after.coordinator else "according to the store"
             )
-            self._ring.write([self._event(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)])
+            self._ring.write(
+                [self._build_event(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)]
+            )
         had, has = before is not None and bool(before.trouble), bool(after.trouble)
         if had != has:
             states = ("out of touch", "in touch") if had else ("in touch", "out of touch")
             reason = f"floating members here end with the lease: {after.trouble}" if has else "the store answers"
             self._ring.write(
-                [self._event(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)]
+                [self._build_event(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)]
             )
 
-    def locations(self, changed: Iterable[LocationView]) -> None:
+    def record_location_changes(self, changed: Iterable[LocationView]) -> None:
         """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""
         self._ring.write(
-            self._event(
+            self._build_event(
                 EventKind.LOCATION,
                 f"{each.service} at {each.address}",
-                before=_LOCATION_BEFORE.get(each.state),
+                before=_PREVIOUS_LOCATION_STATES.get(each.state),
                 after=each.state,
                 reason=each.detail,
             )
             for each in changed
         )
 
-    def reloaded(self, plan: Plan) -> None:
+    def record_reload(self, plan: ChangePlan) -> None:
         """Record what a new configuration changes, or why it is refused."""
         if plan.refusal is not None:
             changes = [("refused", plan.refusal)]
         else:
-            changes = [("changed", str(action)) for action in summed_up(plan.actions)]
+            changes = [("changed", str(action)) for action in summarize_actions(plan.actions)]
         self._ring.write(
-            self._event(EventKind.CONFIGURATION, self._cluster, before=None, after=after, reason=reason)
+            self._build_event(EventKind.CONFIGURATION, self._cluster, before=None, after=after, reason=reason)
             for after, reason in changes
         )
 
-    def configuration(self, before: ConfigurationView | None, after: ConfigurationView) -> None:
+    def record_configuration_result(self, before: ConfigurationView | None, after: ConfigurationView) -> None:
         """Record how the last configuration has turned out."""
         known = None if before is None or before.number != after.number else before
         if known is None or known.result != after.result:
@@ -118,34 +122,36 @@ class RootEvents:
             reason = after.reason or f"configuration {after.number}: {after.how} by {after.by}"
             subject = f"configuration {after.number}"
             self._ring.write(
-                [self._event(EventKind.CONFIGURATION, subject, before=was, after=after.result, reason=reason)]
+                [self._build_event(EventKind.CONFIGURATION, subject, before=was, after=after.result, reason=reason)]
             )
 
-    def scaled(self, agent: str, plan: Plan, *, by: str) -> None:
+    def record_scaling(self, agent: str, plan: ChangePlan, *, by: str) -> None:
         """Record that an operator has scaled an agent."""
         self._ring.write(
-            self._event(
+            self._build_event(
                 EventKind.CONFIGURATION, agent, before=None, after=f"scaled by {by or 'hand'}", reason=str(action)
             )
-            for action in summed_up(plan.actions)
+            for action in summarize_actions(plan.actions)
         )
 
-    def _event(self, kind: EventKind, subject: str, *, before: str | None, after: str, reason: str) -> Event:
+    def _build_event(self, kind: EventKind, subject: str, *, before: str | None, after: str, reason: str) -> Event:
         return Event(at=self._ring.now, kind=kind, subject=subject, before=before, after=after, reason=reason)
 
 
-def of_actors(before: Mapping[str, ActorView], after: Mapping[str, ActorView], *, at: float) -> Iterator[Event]:
+def derive_actor_events(
+    before: Mapping[str, ActorView], after: Mapping[str, ActorView], *, at: float
+) -> Iterator[Event]:
     """Yield an event for each actor that has ended by itself, is being replaced, or runs again."""
     for name, actor in after.items():
-        former = before.get(name)
-        if former is not None and (former.state, former.restarts) == (actor.state, actor.restarts):
+        previous = before.get(name)
+        if previous is not None and (previous.state, previous.restarts) == (actor.state, actor.restarts):
             continue
-        if actor.state in _ENDED or (actor.restarts and actor.state in _BACK):
+        if actor.state in _ENDED_STATES or (actor.restarts and actor.state in _RECOVERED_STATES):
             yield Event(
                 at=at,
                 kind=EventKind.ACTOR,
                 subject=name,
-                before=None if former is None else former.state,
+                before=None if previous is None else previous.state,
                 after=actor.state,
                 reason=actor.reason,
                 pid=actor.pid,

@@ -8,76 +8,76 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.children import Children
+from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent
 from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported
 from quaestor_actors.actors.messages.view import CoordinationView, MemberView
 from quaestor_actors.adapters.records.term_file import TermFile
-from quaestor_actors.core.hosts.floating import applied_by_all, floating_of, granted_to, slots_of
+from quaestor_actors.core.hosts.floating import apply_grant, find_last_applied_grant, list_placeable_agents, parse_slots
 from quaestor_actors.core.hosts.grants import (
     Grant,
+    HostLeaving,
     JobRecord,
-    Leaving,
-    RecordsStored,
-    RunningChanged,
+    JobRecordsStored,
+    RunningSlotsChanged,
     StepAnswer,
     StepNeeds,
+    StepPermit,
     StepRequest,
     StepResult,
     StepsAnswered,
-    StepTurn,
 )
-from quaestor_actors.core.member.state import AT_REST
+from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.spec import ClusterSpec, Slot
 from quaestor_actors.core.tree.child_actors import ActorState
-from quaestor_actors.daemon.root.child_plans import COORDINATOR, ChildPlans, agent_name
-from quaestor_actors.daemon.root.events import RootEvents
+from quaestor_actors.daemon.root.child_plans import COORDINATOR, ChildPlans, format_supervisor_name
+from quaestor_actors.daemon.root.events import RootEventRecorder
 
-_AT_REST = frozenset(state.value for state in AT_REST)
+_INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
 
 
 class FloatingAgents:
     """The floating agents of one root."""
 
-    def __init__(self, owner: TreeActor, plans: ChildPlans, terms: TermFile, events: RootEvents) -> None:
-        """Begin with the grant that the coordinator has written down, if it is still valid; else without any."""
+    def __init__(self, owner: TreeActor, plans: ChildPlans, terms: TermFile, events: RootEventRecorder) -> None:
+        """Begin with the grant that the coordinator has saved, if it is still valid; else without any."""
         self._owner = owner
         self._events = events
         self._plans = plans
-        self._children: Children | None = None
+        self._children: ChildActors | None = None
         self._coordinator: ActorAddress | None = None
-        remembered = terms.load() if self._agent_types() else None
-        is_valid = remembered is not None and owner.outside.boot_clock() < remembered.stops_at
-        slots = remembered.granted if remembered is not None and is_valid else {}
-        self._grant = Grant(number=0, slots=slots)
-        plans.spec = self.applied(plans.spec)
-        self._carried_out: dict[str, int] = {}
-        """The last grant that each agent has carried out."""
-        self._floated: set[str] = set()
-        """Agents that float now or floated earlier."""
-        self._stored: Mapping[Slot, JobRecord] = {}
+        remembered = terms.load() if self._list_floating_agents() else None
+        is_valid = remembered is not None and owner.env.boot_clock() < remembered.stops_at
+        slots = remembered.tokens_by_slot if remembered is not None and is_valid else {}
+        self._grant = Grant(number=0, tokens_by_slot=slots)
+        plans.spec = self.apply_grant(plans.spec)
+        self._applied_grants: dict[str, int] = {}
+        """The number of the last grant that each agent has carried out."""
+        self._ever_floating_agents: set[str] = set()
+        """The names of the agents that float now or floated earlier."""
+        self._stored_records: Mapping[Slot, JobRecord] = {}
         """The records of floating jobs, as the store has them."""
-        self._wanted: dict[Slot, JobRecord] = {}
-        """The same, as their supervisors want them."""
-        self._answers: Mapping[Slot, StepAnswer] = {}
-        self._requests: dict[Slot, StepRequest | None] = {}
-        self._results: dict[Slot, StepResult] = {}
-        """These three of one-off steps. A result stays when its supervisor or its agent goes: the store must get it."""
-        self._update_turns()
-        self._last_sent: RunningChanged | None = None
+        self._desired_records: dict[Slot, JobRecord] = {}
+        """The records of floating jobs, as their supervisors want them in the store."""
+        self._step_answers: Mapping[Slot, StepAnswer] = {}
+        self._step_requests: dict[Slot, StepRequest | None] = {}
+        self._step_results: dict[Slot, StepResult] = {}
+        """The results of one-off steps. A result outlives its supervisor or agent, because the store must get it."""
+        self._update_step_permits()
+        self._last_report: RunningSlotsChanged | None = None
         self._is_leaving = False
         self.view: CoordinationView | None = None
         """The last report of the coordinator; None before the first."""
 
-    def set_children(self, children: Children) -> None:
+    def set_children(self, children: ChildActors) -> None:
         """Set the root's children, as soon as they exist."""
         self._children = children
 
-    def applied(self, spec: ClusterSpec) -> ClusterSpec:
+    def apply_grant(self, spec: ClusterSpec) -> ClusterSpec:
         """Return a specification with the granted members."""
-        return granted_to(spec, self._grant.slots)
+        return apply_grant(spec, self._grant.tokens_by_slot)
 
-    def find_unplaced(self) -> set[str]:
+    def find_unplaced_agents(self) -> set[str]:
         """Return the agents whose members this host has still to place or to take on, as far as it can know that.
 
         Another coordinator may be of version 0.2, and then places an agent only when its own host has changed.
@@ -88,141 +88,153 @@ class FloatingAgents:
         places = {each.member: each.host for each in view.places} | dict.fromkeys(view.withheld, "")
         return {
             slot.agent
-            for agent in floating_of(self._plans.spec)
+            for agent in list_placeable_agents(self._plans.spec)
             for slot in agent.slots
             if places.get(f"{slot.agent}/{slot.number}", host) == host
-            and (slot not in self._grant.slots or self._carried_out.get(slot.agent) != self._grant.number)
+            and (slot not in self._grant.tokens_by_slot or self._applied_grants.get(slot.agent) != self._grant.number)
         }
 
     def handle(self, message: Any) -> bool:
         """Handle a message of the coordinator; return whether it was one."""
         match message:
             case Grant():
-                self._granted(message)
-            case RecordsStored():
-                before, self._stored = self._stored, message.records
-                for slot in (slot for slot, record in self._stored.items() if before.get(slot) != record):
-                    self.send_record(slot.agent)
+                self._handle_grant(message)
+            case JobRecordsStored():
+                before, self._stored_records = self._stored_records, message.records
+                for slot in (slot for slot, record in self._stored_records.items() if before.get(slot) != record):
+                    self.send_job_record(slot.agent)
             case StepsAnswered():
-                self._answers = message.answers
-                self._send_plans(self._update_turns())
+                self._step_answers = message.answers
+                self._send_plans(self._update_step_permits())
             case CoordinationReported():
-                self._events.coordination(self.view, message.view)
+                self._events.record_coordination(self.view, message.view)
                 self.view = message.view
             case _:
                 return False
         return True
 
-    def _granted(self, grant: Grant) -> None:
+    def _handle_grant(self, grant: Grant) -> None:
         if grant.number <= self._grant.number:
             # The last message of a dead coordinator may come late.
             return
         self._grant = grant
         self._plans.grant = grant.number
-        self._plans.spec = self.applied(self._plans.spec)
-        self._update_turns()
-        self._send_plans(self._agent_types())
+        self._plans.spec = self.apply_grant(self._plans.spec)
+        self._update_step_permits()
+        self._send_plans(self._list_floating_agents())
 
-    def _update_turns(self) -> set[str]:
+    def _update_step_permits(self) -> set[str]:
         """Put the claims and answers of one-off steps into their plans; return the steps whose plans have changed."""
-        before, turns = self._plans.turns, {}
-        for slot in self._list_steps():
-            token, result = self._grant.slots.get(slot), self._results.get(slot)
+        before, permits = self._plans.step_permits, {}
+        for slot in self._list_step_slots():
+            token, result = self._grant.tokens_by_slot.get(slot), self._step_results.get(slot)
             token = None if result is not None and result.token == token else token
             digest = "" if token is None else self._grant.digests.get(token, "")
-            turns[slot.agent] = StepTurn(token=token, digest=digest, answer=self._answers.get(slot))
-        self._plans.turns = turns
-        return {name for name, turn in turns.items() if turn != before.get(name)}
+            permits[slot.agent] = StepPermit(token=token, digest=digest, answer=self._step_answers.get(slot))
+        self._plans.step_permits = permits
+        return {name for name, permit in permits.items() if permit != before.get(name)}
 
     def _send_plans(self, agents: set[str]) -> None:
         for name in agents:
-            if (address := self._address(agent_name(name))) is not None:
-                plan = self._plans.agent_plan(agent_name(name))
+            if (address := self._find_child_address(format_supervisor_name(name))) is not None:
+                plan = self._plans.build_agent_plan(format_supervisor_name(name))
                 self._owner.send(address, ConfigureAgent(plan=plan))
-                self.send_record(name)
+                self.send_job_record(name)
 
-    def send_record(self, agent: str) -> None:
+    def send_job_record(self, agent: str) -> None:
         """Send a floating job its record. Call this after each plan, as it ignores records of other tokens."""
-        record, spec = self._stored.get(Slot(agent, 1)), self._plans.agents.get(agent_name(agent))
-        if record is not None and spec is not None and spec.job and (address := self._address(agent_name(agent))):
+        record, spec = self._stored_records.get(Slot(agent, 1)), self._plans.agents.get(format_supervisor_name(agent))
+        if (
+            record is not None
+            and spec is not None
+            and spec.job
+            and (address := self._find_child_address(format_supervisor_name(agent)))
+        ):
             self._owner.send(address, record)
 
-    def agent_reported(self, message: AgentChanged) -> None:
+    def on_agent_report(self, message: AgentChanged) -> None:
         """Remember which grant an agent has carried out; a call of `notify_coordinator` follows."""
         agent = message.agent.removeprefix("agent/")
-        self._carried_out[agent] = message.grant
+        self._applied_grants[agent] = message.grant
         if message.record is not None:
-            self._wanted[Slot(agent, 1)] = message.record
-        if message.step_request is not None or Slot(agent, 1) in self._requests:
-            self._requests[Slot(agent, 1)] = message.step_request
+            self._desired_records[Slot(agent, 1)] = message.record
+        if message.step_request is not None or Slot(agent, 1) in self._step_requests:
+            self._step_requests[Slot(agent, 1)] = message.step_request
         if message.step_result is not None:
-            self._results[Slot(agent, 1)] = message.step_result
-            self._update_turns()
+            self._step_results[Slot(agent, 1)] = message.step_result
+            self._update_step_permits()
 
-    def notify_coordinator(self, members: Mapping[str, MemberView], *, again: bool = False) -> None:
+    def notify_coordinator(self, members: Mapping[str, MemberView], *, force: bool = False) -> None:
         """Report to the coordinator which floating members run here, if that has changed.
 
         Args:
             members: the members of all agents.
-            again: report in any case, as the coordinator actor is new.
+            force: report in any case, as the coordinator actor is new.
         """
         if self._coordinator is None:
             return
-        names = self._agent_types()
-        self._floated |= names
+        names = self._list_floating_agents()
+        self._ever_floating_agents |= names
         # Members of an agent that is still configured, but no longer floats, need no grant.
-        agents = names | (self._floated - {agent.agent_type for agent in self._plans.spec.agents})
-        steps = self._list_steps()
+        agents = names | (self._ever_floating_agents - {agent.agent_type for agent in self._plans.spec.agents})
+        steps = self._list_step_slots()
         # The member of a one-off step needs no claim while it waits.
         idle = {name for slot in steps if (name := f"{slot.agent}/1") in members and members[name].pid is None}
-        up = (name for name, member in members.items() if member.state not in _AT_REST and name not in idle)
+        up = (name for name, member in members.items() if member.state not in _INACTIVE_STATES and name not in idle)
         # A supervisor that has stopped starts no member, so it need not confirm the grant.
-        confirming = (name for name in names if self._state(agent_name(name)) is not ActorState.STOPPED)
-        confirmed = applied_by_all(self._grant.number, confirming, self._carried_out)
-        self._wanted = {slot: record for slot, record in self._wanted.items() if slot.agent in names}
-        requests = {slot: request for slot in steps if (request := self._requests.get(slot)) is not None}
-        needs = StepNeeds(slots=steps, requests=requests, results=dict(self._results))
-        report = RunningChanged(running=slots_of(up, agents), grant=confirmed, records=dict(self._wanted), steps=needs)
+        confirming = (
+            name for name in names if self._get_child_state(format_supervisor_name(name)) is not ActorState.STOPPED
+        )
+        confirmed = find_last_applied_grant(self._grant.number, confirming, self._applied_grants)
+        self._desired_records = {slot: record for slot, record in self._desired_records.items() if slot.agent in names}
+        requests = {slot: request for slot in steps if (request := self._step_requests.get(slot)) is not None}
+        needs = StepNeeds(slots=steps, requests=requests, results=dict(self._step_results))
+        report = RunningSlotsChanged(
+            running_slots=parse_slots(up, agents),
+            applied_grant=confirmed,
+            records=dict(self._desired_records),
+            steps=needs,
+        )
         # A stopping coordinator needs the report, too: it waits until no floating member runs here.
-        is_there = self._state(COORDINATOR) in {ActorState.RUNNING, ActorState.STOPPING}
-        if not is_there or (report == self._last_sent and not again):
+        is_there = self._get_child_state(COORDINATOR) in {ActorState.RUNNING, ActorState.STOPPING}
+        if not is_there or (report == self._last_report and not force):
             return
-        self._last_sent = report
+        self._last_report = report
         self._owner.send(self._coordinator, report)
 
-    def coordinator_ready(self, coordinator: ActorAddress, members: Mapping[str, MemberView]) -> None:
-        """Send a coordinator that has just started what it needs."""
+    def on_coordinator_ready(self, coordinator: ActorAddress, members: Mapping[str, MemberView]) -> None:
+        """Send a newly started coordinator the floating agents and the running members."""
         self._coordinator = coordinator
         if self._is_leaving:
-            self._owner.send(coordinator, Leaving())
-        self._owner.send(coordinator, ConfigureCoordinator(floating=floating_of(self._plans.spec)))
-        self.notify_coordinator(members, again=True)
+            self._owner.send(coordinator, HostLeaving())
+        self._owner.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(self._plans.spec)))
+        self.notify_coordinator(members, force=True)
 
-    def leave(self) -> None:
-        """Have the floating members here stopped, so that other hosts can take them over."""
+    def leave_cluster(self) -> None:
+        """Ask the coordinator to stop the floating members here, so that other hosts can run them."""
         self._is_leaving = True
-        if (coordinator := self._address(COORDINATOR)) is not None:
-            self._owner.send(coordinator, Leaving())
+        if (coordinator := self._find_child_address(COORDINATOR)) is not None:
+            self._owner.send(coordinator, HostLeaving())
 
-    def specification_changed(self, before: ClusterSpec) -> None:
+    def on_spec_changed(self, before: ClusterSpec) -> None:
         """Send the coordinator the changes of a new specification, or replace it if the store has changed."""
-        spec, coordinator = self._plans.spec, self._address(COORDINATOR)
+        spec, coordinator = self._plans.spec, self._find_child_address(COORDINATOR)
         if coordinator is None or self._children is None:
             return
         if before.stores[:1] != spec.stores[:1]:
             self._children.replace(COORDINATOR, "its configuration changed")
-        elif floating_of(before) != floating_of(spec):
-            self._owner.send(coordinator, ConfigureCoordinator(floating=floating_of(spec)))
+        elif list_placeable_agents(before) != list_placeable_agents(spec):
+            self._owner.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(spec)))
 
-    def _agent_types(self) -> set[str]:
+    def _list_floating_agents(self) -> set[str]:
         return {agent.agent_type for agent in self._plans.spec.agents if agent.floating is not None}
 
-    def _list_steps(self) -> frozenset[Slot]:
+    def _list_step_slots(self) -> frozenset[Slot]:
         return frozenset(Slot(agent.agent_type, 1) for agent in self._plans.spec.agents if agent.step_digest)
 
-    def _state(self, name: str) -> ActorState | None:
+    def _get_child_state(self, name: str) -> ActorState | None:
         child = None if self._children is None else self._children.state.children.get(name)
         return None if child is None else child.state
 
-    def _address(self, name: str) -> ActorAddress | None:
-        return None if self._children is None else self._children.address(name)
+    def _find_child_address(self, name: str) -> ActorAddress | None:
+        return None if self._children is None else self._children.find_address(name)

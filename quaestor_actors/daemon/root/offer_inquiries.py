@@ -1,4 +1,7 @@
-"""The part of the root that asks everyone whether new locations are offered, and merges the answers."""
+"""The part of the root that asks balancers, registry and hosts whether new locations are offered.
+
+It merges their answers into one reply.
+"""
 
 from __future__ import annotations
 
@@ -10,48 +13,48 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.children import Children
-from quaestor_actors.actors.messages.hosts import PATIENCE_S, PassedOn
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.hosts import HOST_TIMEOUT_S, ForwardedRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, OffersWanted, merge_objections
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.hosts import inquiry
-from quaestor_actors.core.hosts.inquiry import Inquiry
+from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.offer_question import MOST_REPLACED
+from quaestor_actors.core.offer_question import MAX_REPLACED_ADDRESSES
 from quaestor_actors.daemon.root.child_plans import HOSTS, REGISTRY, ChildPlans
 
 WAKE_KEY = "offers"
 
-FOR_HOST_S, FOR_AGENT_S = PATIENCE_S / 2, PATIENCE_S * 1.5
-"""How long the root waits for answers. The hosts actor waits in between, so each can name the one that is silent."""
+HOST_INQUIRY_TIMEOUT_S, AGENT_INQUIRY_TIMEOUT_S = HOST_TIMEOUT_S / 2, HOST_TIMEOUT_S * 1.5
+"""The root's timeouts for answers. That of the hosts actor lies between, so each can name who is silent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Pending:
+class _PendingOfferInquiry:
     """A request that some children have not answered yet."""
 
     request: OffersRequest
     reply_to: ActorAddress | CarriedAddress
-    asked: Mapping[str, str]
+    timeout_objections: Mapping[str, str]
     """The children that have to agree, each with its objection if it does not answer."""
-    inquiry: Inquiry
+    inquiry: MultiHostRequest
 
 
 class OfferInquiries:
-    """The inquiries under way. The root passes its messages to `handle`, and calls `wake` for `WAKE_KEY`."""
+    """The running inquiries about offers. The root passes its messages to `handle`, and calls `wake` for `WAKE_KEY`."""
 
     def __init__(
-        self, owner: ProcessActor, plans: ChildPlans, children: Children, members: Mapping[str, MemberView]
+        self, owner: ProcessActor, plans: ChildPlans, children: ChildActors, members: Mapping[str, MemberView]
     ) -> None:
         """Take the parts of the root, and its view of all members, which it keeps current."""
         self._owner = owner
         self._plans = plans
         self._children = children
         self._members = members
-        self._pending: dict[str, _Pending] = {}
-        """By number."""
-        self._last_number = 0
+        self._pending_inquiries: dict[str, _PendingOfferInquiry] = {}
+        """The inquiries that wait for answers, by number."""
+        self._last_inquiry_number = 0
 
     def handle(self, message: Any, sender: ActorAddress) -> bool:
         """Handle a message about offers; return whether it was one."""
@@ -59,11 +62,13 @@ class OfferInquiries:
             case OffersWanted():
                 self._ask_for_agent(message)
             case OffersRequest():
-                self._ask(message, sender, self._plans.balancers, patience_s=FOR_HOST_S)
+                self._ask_children(message, sender, self._plans.balancers, timeout_s=HOST_INQUIRY_TIMEOUT_S)
             case OffersReply():
                 number, _, name = message.request_id.partition(" ")
-                if (pending := self._pending.get(number)) is not None:
-                    self._pending[number] = replace(pending, inquiry=inquiry.answered(pending.inquiry, name, message))
+                if (pending := self._pending_inquiries.get(number)) is not None:
+                    self._pending_inquiries[number] = replace(
+                        pending, inquiry=inquiry.add_answer(pending.inquiry, name, message)
+                    )
             case _:
                 return False
         self.wake()
@@ -71,63 +76,79 @@ class OfferInquiries:
 
     def wake(self) -> None:
         """Reply to the requests that have all answers, or whose time is over."""
-        now = self._owner.outside.clock()
-        for number in [number for number, pending in self._pending.items() if pending.inquiry.is_over(now)]:
-            pending = self._pending.pop(number)
+        now = self._owner.env.clock()
+        for number in [number for number, pending in self._pending_inquiries.items() if pending.inquiry.is_over(now)]:
+            pending = self._pending_inquiries.pop(number)
             count, answers = len(pending.request.questions), pending.inquiry.answers
             found = (
                 ("" if name == HOSTS else f"{name} ", answers[name].objections)
                 if name in answers
                 else (f"the actor {name} ", (silence,) * count)
-                for name, silence in pending.asked.items()
+                for name, silence in pending.timeout_objections.items()
             )
             # All frontends of a host know the same calls.
-            frontends = [name for name in pending.asked if name != HOSTS and name in answers and answers[name].counted]
+            frontends = [
+                name
+                for name in pending.timeout_objections
+                if name != HOSTS and name in answers and answers[name].counted
+            ]
             sources = [*frontends[:1], *answers.keys() & {HOSTS}]
             reply = OffersReply(
                 request_id=pending.request.request_id,
                 objections=merge_objections(count, found),
-                counted=tuple(each for name in sources for each in answers[name].counted_by(name)),
+                counted=tuple(each for name in sources for each in answers[name].label_counts_with_source(name)),
             )
             self._owner.send(pending.reply_to, reply)
-        self._owner.wake_at(WAKE_KEY, min((each.inquiry.deadline for each in self._pending.values()), default=None))
+        self._owner.wake_at(
+            WAKE_KEY, min((each.inquiry.deadline for each in self._pending_inquiries.values()), default=None)
+        )
 
     def _ask_for_agent(self, wanted: OffersWanted) -> None:
-        if (supervisor := self._children.address(wanted.agent)) is None:
+        if (supervisor := self._children.find_address(wanted.agent)) is None:
             return
         spec, names = self._plans.spec, self._plans.balancers
         if spec.stores:
             # Without a store, nobody else knows the locations of this host. Its outage explains their objections.
             names = [*names, REGISTRY, *([HOSTS] if spec.has_other_hosts else [])]
-        leaving = {each.service: self._list_leaving(each.service) for each in wanted.questions}
+        leaving = {each.service: self._list_leaving_addresses(each.service) for each in wanted.questions}
         questions = tuple(replace(each, replaced=each.replaced + leaving[each.service]) for each in wanted.questions)
-        services = dict.fromkeys(service for service, _ in wanted.watched if wanted.is_new)
-        old = tuple((service, address) for service in services for address in self._list_leaving(service))
-        request = OffersRequest(request_id=wanted.request_id, questions=questions, watched=wanted.watched + old)
-        self._ask(request, supervisor, names, patience_s=FOR_AGENT_S)
+        services = dict.fromkeys(service for service, _ in wanted.watched_places if wanted.is_new)
+        old = tuple((service, address) for service in services for address in self._list_leaving_addresses(service))
+        request = OffersRequest(request_id=wanted.request_id, questions=questions, watched=wanted.watched_places + old)
+        self._ask_children(request, supervisor, names, timeout_s=AGENT_INQUIRY_TIMEOUT_S)
 
-    def _list_leaving(self, service: str) -> tuple[str, ...]:
+    def _list_leaving_addresses(self, service: str) -> tuple[str, ...]:
         """Return the addresses at which a service ends with the commit of the current change."""
         changes = self._plans.changes
-        old = {name for agent in changes.good.values() if service in agent.service_names for name in agent.members}
-        new = {name for agent in changes.wanted.agents if service in agent.service_names for name in agent.members}
+        old = {
+            name
+            for agent in changes.last_good_agents.values()
+            if service in agent.service_names
+            for name in agent.members
+        }
+        new = {
+            name for agent in changes.desired_spec.agents if service in agent.service_names for name in agent.members
+        }
         members = (self._members.get(name) for name in sorted(old - new))
         addresses = (join_address(each.host, each.port) for each in members if each and each.pid and each.port)
-        return tuple(islice(addresses, MOST_REPLACED))
+        return tuple(islice(addresses, MAX_REPLACED_ADDRESSES))
 
-    def _ask(
-        self, request: OffersRequest, reply_to: ActorAddress | CarriedAddress, names: list[str], *, patience_s: float
+    def _ask_children(
+        self, request: OffersRequest, reply_to: ActorAddress | CarriedAddress, names: list[str], *, timeout_s: float
     ) -> None:
-        self._last_number += 1
-        running = {name: address for name in names if (address := self._children.address(name)) is not None}
+        self._last_inquiry_number += 1
+        running = {name: address for name in names if (address := self._children.find_address(name)) is not None}
         for name, address in running.items():
-            numbered = replace(request, request_id=f"{self._last_number} {name}")
+            numbered = replace(request, request_id=f"{self._last_inquiry_number} {name}")
             self._owner.send(
-                address, PassedOn(request=numbered, reply_to=self._owner.myAddress) if name == HOSTS else numbered
+                address,
+                ForwardedRequest(request=numbered, reply_to=self._owner.myAddress) if name == HOSTS else numbered,
             )
         # Clients of a balancer that is being restarted still use what it has told them.
-        asked = {
-            name: f"does not answer within {patience_s:g} s" if name in running else "does not run" for name in names
+        timeout_objections = {
+            name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
         }
-        begun = inquiry.begin(running, now=self._owner.outside.clock(), patience_s=patience_s)
-        self._pending[str(self._last_number)] = _Pending(request=request, reply_to=reply_to, asked=asked, inquiry=begun)
+        begun = inquiry.begin_request(running, now=self._owner.env.clock(), timeout_s=timeout_s)
+        self._pending_inquiries[str(self._last_inquiry_number)] = _PendingOfferInquiry(
+            request=request, reply_to=reply_to, timeout_objections=timeout_objections, inquiry=begun
+        )

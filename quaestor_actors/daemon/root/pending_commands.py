@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from quaestor_actors.actors.messages.agent import Command, CommandMembers
+from quaestor_actors.actors.messages.agent import CommandMembers, MemberCommand
 from quaestor_actors.actors.messages.view import MemberView
 
-_RESTARTS = frozenset({Command.RESTART, Command.RESTART_ROLLING, Command.RUN_NOW})
+_RESTART_COMMANDS = frozenset({MemberCommand.RESTART, MemberCommand.RESTART_ROLLING, MemberCommand.RUN_NOW})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Pending:
+class _PendingCommand:
     command: CommandMembers
     incarnations: Mapping[str, int]
-    """The incarnations of its members when the operator gave the command."""
+    """The incarnations of the command's members when the operator gave it."""
 
 
 class PendingCommands:
@@ -23,24 +23,28 @@ class PendingCommands:
 
     def __init__(self) -> None:
         """Begin without any."""
-        self._pending: dict[str, list[_Pending]] = {}
-        self._number = 0
+        self._commands_by_supervisor: dict[str, list[_PendingCommand]] = {}
+        self._last_command_number = 0
 
     def add(self, supervisor: str, command: CommandMembers, members: Mapping[str, MemberView]) -> CommandMembers:
         """Remember a command; return it with its number."""
-        self._number += 1
-        command = replace(command, number=self._number)
+        self._last_command_number += 1
+        command = replace(command, number=self._last_command_number)
         incarnations = {name: members[name].incarnation for name in command.members if name in members}
-        self._pending.setdefault(supervisor, []).append(_Pending(command=command, incarnations=incarnations))
+        self._commands_by_supervisor.setdefault(supervisor, []).append(
+            _PendingCommand(command=command, incarnations=incarnations)
+        )
         return command
 
     def acknowledge(self, supervisor: str, number: int) -> None:
         """Forget the commands up to this number."""
-        if left := [pending for pending in self._pending.pop(supervisor, ()) if pending.command.number > number]:
-            self._pending[supervisor] = left
+        if left := [
+            pending for pending in self._commands_by_supervisor.pop(supervisor, ()) if pending.command.number > number
+        ]:
+            self._commands_by_supervisor[supervisor] = left
 
-    def for_successor(self, supervisor: str, members: Mapping[str, MemberView]) -> list[CommandMembers]:
-        """Return the commands for a supervisor that has just taken over.
+    def list_commands_to_resend(self, supervisor: str, members: Mapping[str, MemberView]) -> list[CommandMembers]:
+        """Return the unconfirmed commands for a supervisor that has just replaced another.
 
         Args:
             supervisor: its name.
@@ -48,16 +52,18 @@ class PendingCommands:
         """
         return [
             replace(pending.command, members=left)
-            for pending in self._pending.get(supervisor, ())
+            for pending in self._commands_by_supervisor.get(supervisor, ())
             if (left := tuple(name for name in pending.command.members if not _is_done(pending, members.get(name))))
         ]
 
-    def keep_only(self, supervisors: set[str]) -> None:
+    def retain_supervisors(self, supervisors: set[str]) -> None:
         """Forget the commands for all other supervisors, which are gone for good."""
-        self._pending = {name: pending for name, pending in self._pending.items() if name in supervisors}
+        self._commands_by_supervisor = {
+            name: pending for name, pending in self._commands_by_supervisor.items() if name in supervisors
+        }
 
 
-def _is_done(pending: _Pending, member: MemberView | None) -> bool:
-    if pending.command.command not in _RESTARTS or member is None:
+def _is_done(pending: _PendingCommand, member: MemberView | None) -> bool:
+    if pending.command.command not in _RESTART_COMMANDS or member is None:
         return False
     return member.incarnation > pending.incarnations.get(member.member, 0)

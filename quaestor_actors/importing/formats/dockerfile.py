@@ -7,45 +7,47 @@ import re
 import shlex
 from dataclasses import dataclass, field, replace
 
-from quaestor_actors.importing.commands import shell_words
-from quaestor_actors.importing.source import Origin, Source
+from quaestor_actors.importing.commands import convert_shell_command
+from quaestor_actors.importing.source import Origin, SourceFile
 
 
 @dataclass(slots=True)
-class Image:
-    """The command of an image, and its folder."""
+class DockerImage:
+    """The command of an image, and its directory."""
 
     entrypoint: list[str] = field(default_factory=list)
     command: list[str] = field(default_factory=list)
     directory: str = ""
     variables: dict[str, tuple[str | None, Origin]] = field(default_factory=dict)
-    """Those of ENV, each with its line. None stands for a value that only the build knows."""
+    """The variables of ENV, each with its line. None stands for a value that only the build knows."""
     base: str = ""
     """The image from which its first stage is built."""
 
 
-def read_dockerfile(source: Source, target: str = "") -> Image:
+def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
     """Return the image of the named stage, or of the last one."""
-    stages: dict[str, Image] = {}
-    image = Image()
+    stages: dict[str, DockerImage] = {}
+    image = DockerImage()
     for found in re.finditer(r"(?im)^[ \t]*([a-z]+)[ \t]+((?:.*\\[ \t]*\n(?:[ \t]*#.*\n)*)*.*)", source.text):
         rest = re.sub(r"\\[ \t]*\n(?:[ \t]*#.*\n)*", "", found[2]).strip()
         match found[1].upper():
             case "FROM" if words := [word for word in rest.lower().split() if not word.startswith("--")]:
-                image = stages[words[-1]] = replace(stages.get(words[0], Image(base=words[0])))
+                image = stages[words[-1]] = replace(stages.get(words[0], DockerImage(base=words[0])))
             case "ENTRYPOINT":
-                image.entrypoint = _words(rest)
+                image.entrypoint = _parse_command_instruction(rest)
             case "CMD":
-                image.command = _words(rest)
+                image.command = _parse_command_instruction(rest)
             case "WORKDIR":
                 image.directory = rest if rest.startswith("/") else f"{image.directory}/{rest}"
             case "ENV":
-                origin = source.origin_at(found.start(1))
-                image.variables = image.variables | {name: (value, origin) for name, value in _variables(rest).items()}
+                origin = source.locate_offset(found.start(1))
+                image.variables = image.variables | {
+                    name: (value, origin) for name, value in _parse_env_instruction(rest).items()
+                }
     return stages.get(target.lower(), image)
 
 
-def _variables(text: str) -> dict[str, str | None]:
+def _parse_env_instruction(text: str) -> dict[str, str | None]:
     """Return the variables of `A=1 B=2`, or of `A 1`."""
     try:
         words = shlex.split(text)
@@ -56,10 +58,10 @@ def _variables(text: str) -> dict[str, str | None]:
     return {name: None if "$" in value else value for name, _, value in pairs}
 
 
-def _words(text: str) -> list[str]:
+def _parse_command_instruction(text: str) -> list[str]:
     try:
         words = json.loads(text)
     except (ValueError, RecursionError):
         words = None
     is_list = isinstance(words, list) and all(isinstance(word, str) and word.isprintable() for word in words)
-    return words if is_list else shell_words(text)
+    return words if is_list else convert_shell_command(text)

@@ -9,11 +9,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from quaestor_actors.importing.references import NoCounterpartError, has_marks, path_in, reference, sole_name
-from quaestor_actors.importing.settings import Node, Unknown, as_text
+from quaestor_actors.importing.references import (
+    NoCounterpartError,
+    find_sole_variable,
+    has_placeholders,
+    make_variable_placeholder,
+    resolve_path,
+)
+from quaestor_actors.importing.settings import SettingNode, UnknownValue, as_text
 from quaestor_actors.importing.source import Origin
 
-UNKNOWN: Final = Unknown()
+UNKNOWN: Final = UnknownValue()
 
 _ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "v": "\v", "\n": ""}
 
@@ -25,19 +31,19 @@ class Builtin:
     name: str
 
 
-class _Number(str):
-    """A text with marks that stands for a number: `+` does not join it with another number."""
+class _NumericPlaceholder(str):
+    """A text with placeholders that stands for a number: `+` does not concatenate it with another number."""
 
     __slots__ = ()
 
 
-def text_of(value: Any) -> str | None:
-    """Return a single value as text; None: it is something else."""
-    return as_text(Node(value, Origin(Path()))) if isinstance(value, str | float | bool) else None
+def to_text(value: Any) -> str | None:
+    """Convert a string, a number or a boolean to text; return None for any other value."""
+    return as_text(SettingNode(value, Origin(Path()))) if isinstance(value, str | float | bool) else None
 
 
-def unescaped(escape: str) -> str | None:
-    """Return the character of an escape; None: no program can get it."""
+def decode_escape(escape: str) -> str | None:
+    """Return the character of an escape sequence; None if it cannot be passed to a program."""
     if code := re.fullmatch(r"\\[xu]\{?([0-9a-fA-F]+)\}?", escape):
         return chr(int(code[1], 16)) if 0 < int(code[1], 16) <= ord("\U0010ffff") else None
     return None if escape[1].isdigit() else _ESCAPES.get(escape[1], escape[1])
@@ -45,17 +51,21 @@ def unescaped(escape: str) -> str | None:
 
 def is_truthy(value: Any) -> bool | None:
     """Return whether a value counts as true; None: that is unknown."""
-    if value is UNKNOWN or (isinstance(value, str) and has_marks(value)):
+    if value is UNKNOWN or (isinstance(value, str) and has_placeholders(value)):
         return None
     return isinstance(value, list | dict) or bool(value)
 
 
-def with_default(left: Any, operator: str, right: Callable[[], Any]) -> Any:
+def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -> Any:
     """Return the result of `||`, `??` or `&&`."""
-    if operator != "&&" and isinstance(left, str) and (name := sole_name(left)):
+    if operator != "&&" and isinstance(left, str) and (name := find_sole_variable(left)):
         default = right()
-        mark = UNKNOWN if text_of(default) is None else _variable(name, text_of(default))
-        return _Number(mark) if isinstance(mark, str) and isinstance(default, float) else mark
+        placeholder = UNKNOWN if to_text(default) is None else _reference_env_variable(name, to_text(default))
+        return (
+            _NumericPlaceholder(placeholder)
+            if isinstance(placeholder, str) and isinstance(default, float)
+            else placeholder
+        )
     truth = is_truthy(left)
     if truth is None:
         return UNKNOWN
@@ -63,31 +73,31 @@ def with_default(left: Any, operator: str, right: Callable[[], Any]) -> Any:
     return right() if takes_right else left
 
 
-def computed(left: Any, operator: str, right: Any) -> Any:
+def apply_binary_operator(left: Any, operator: str, right: Any) -> Any:
     """Return the result of arithmetic, of a comparison, or of joining texts."""
     if isinstance(left, float) and isinstance(right, float) and operator in {"+", "-", "*", "/"}:
         return {"+": left + right, "-": left - right, "*": left * right, "/": left / right if right else UNKNOWN}[
             operator
         ]
-    first, second = text_of(left), text_of(right)
+    first, second = to_text(left), to_text(right)
     if first is None or second is None:
         return UNKNOWN
     if operator == "+" and str in {type(left), type(right)}:
         return first + second
-    if operator in {"===", "==", "!==", "!="} and type(left) is type(right) and not has_marks(first + second):
+    if operator in {"===", "==", "!==", "!="} and type(left) is type(right) and not has_placeholders(first + second):
         return (left == right) == operator.startswith("=")
     return UNKNOWN
 
 
-def _variable(name: str, default: str | None = None) -> str | Unknown:
+def _reference_env_variable(name: str, default: str | None = None) -> str | UnknownValue:
     try:
-        return reference(name, default)
+        return make_variable_placeholder(name, default)
     except NoCounterpartError:
         return UNKNOWN
 
 
-def member_of(owner: Any, name: str, file: Path) -> Any:
-    """Return `owner.name` in a file."""
+def look_up_property(owner: Any, name: str, file: Path) -> Any:
+    """Return the value of `owner.name`, as evaluated in the given file."""
     if isinstance(owner, dict):
         is_complete = not any(key.startswith("... (") for key in owner)
         return owner[name].value if name in owner else None if is_complete else UNKNOWN
@@ -96,7 +106,7 @@ def member_of(owner: Any, name: str, file: Path) -> Any:
     if not isinstance(owner, Builtin):
         return UNKNOWN
     if owner.name == "process.env":
-        return _variable(name)
+        return _reference_env_variable(name)
     known = {
         "process.platform": "linux",
         "process.execPath": "node",
@@ -106,8 +116,8 @@ def member_of(owner: Any, name: str, file: Path) -> Any:
     return known.get(f"{owner.name}.{name}", Builtin(f"{owner.name}.{name}"))
 
 
-def called(function: Any, arguments: list[Any], file: Path) -> Any:
-    """Return the result of a built-in function in a file."""
+def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
+    """Return the result of a built-in function that is called in the given file."""
     name = function.name if isinstance(function, Builtin) else ""
     if name == "Object.assign" and arguments and all(isinstance(each, dict) for each in arguments):
         for each in arguments[1:]:
@@ -116,34 +126,44 @@ def called(function: Any, arguments: list[Any], file: Path) -> Any:
     if name.startswith("console."):
         return None
     if name in {"String", "Boolean", "Number", "parseInt", "Object.freeze", "url.fileURLToPath"} and arguments:
-        return _converted(name, arguments[0])
-    return _of_paths(name, arguments, str(file.parent)) if all(isinstance(each, str) for each in arguments) else UNKNOWN
+        return _call_conversion(name, arguments[0])
+    return (
+        _call_path_function(name, arguments, str(file.parent))
+        if all(isinstance(each, str) for each in arguments)
+        else UNKNOWN
+    )
 
 
-def _converted(name: str, value: Any) -> Any:
+def _call_conversion(name: str, value: Any) -> Any:
     if name == "String":
-        return UNKNOWN if text_of(value) is None else str(text_of(value))
+        return UNKNOWN if to_text(value) is None else str(to_text(value))
     if name == "Boolean":
         return UNKNOWN if is_truthy(value) is None else is_truthy(value)
     if name in {"Number", "parseInt"} and isinstance(value, str):
-        return _Number(value) if has_marks(value) else float(value) if re.fullmatch("[0-9]+", value) else UNKNOWN
+        return (
+            _NumericPlaceholder(value)
+            if has_placeholders(value)
+            else float(value)
+            if re.fullmatch("[0-9]+", value)
+            else UNKNOWN
+        )
     return value
 
 
-def _of_paths(name: str, texts: list[str], folder: str) -> Any:
+def _call_path_function(name: str, texts: list[str], directory: str) -> Any:
     match name, texts:
         case "process.cwd", []:
-            return folder
+            return directory
         case "os.homedir", []:
-            return reference("HOME")
-        case "path.dirname", [path] if not has_marks(path):
+            return make_variable_placeholder("HOME")
+        case "path.dirname", [path] if not has_placeholders(path):
             return str(Path(path).parent)
         case "path.join", [_, *_]:
             joined = "/".join(filter(None, texts))
-            return joined if has_marks(joined) else os.path.normpath(joined)
+            return joined if has_placeholders(joined) else os.path.normpath(joined)
         case "path.resolve", _:
             for text in texts:
-                folder = path_in(folder, text)
-            return folder
+                directory = resolve_path(directory, text)
+            return directory
         case _:
             return UNKNOWN

@@ -6,81 +6,87 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from quaestor_actors.importing.settings import Node
-from quaestor_actors.importing.source import Origin, Source
+from quaestor_actors.importing.settings import SettingNode
+from quaestor_actors.importing.source import Origin, SourceFile
 
-_LISTS: Final = re.compile(r"Exec\w+|Environment(?:File)?|After|Before|Requires|Wants|On(?:Calendar|\w+Sec)|\w+By")
-"""The settings whose lines add up. An empty value takes back those before it."""
+_LIST_SETTINGS_PATTERN: Final = re.compile(
+    r"Exec\w+|Environment(?:File)?|After|Before|Requires|Wants|On(?:Calendar|\w+Sec)|\w+By"
+)
+"""The pattern of settings whose lines add up to a list. An empty value clears the earlier ones."""
 
-_WORD: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|(\S)""")
-_PIECE: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
+_WORD_PATTERN: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|(\S)""")
+_CHARACTER_PATTERN: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
 _ESCAPES: Final = dict(zip("abfnrtvs\\\"';", "\a\b\f\n\r\t\v \\\"';", strict=True))
 
 
-def read_unit(sources: Iterable[Source]) -> dict[str, Node]:
+def read_unit(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
     """Return the sections of a unit file with its drop-ins, each a mapping.
 
     Raises:
         ConfigError: a line is neither a section nor an assignment.
     """
-    sections: dict[str, Node] = {}
+    sections: dict[str, SettingNode] = {}
     for source in sources:
         source.keep_comments(found.span(1) for found in re.finditer(r"(?m)^[ \t]*([#;].*)", source.text))
         section = None
-        for line, origin in _lines(source):
+        for line, origin in _iter_logical_lines(source):
             name, is_assignment, value = (part.strip() for part in line.partition("="))
             if header := re.fullmatch(r"\[(.+)\]", line):
-                section = sections.setdefault(header[1], Node({}, origin)).value
+                section = sections.setdefault(header[1], SettingNode({}, origin)).value
             elif is_assignment and isinstance(section, dict):
-                _assign(section, name, Node(value or None, origin))
+                _assign_setting(section, name, SettingNode(value or None, origin))
             else:
-                raise origin.error("expected Name=value below a section such as [Service]; continue a line with \\")
+                raise origin.build_error(
+                    "expected Name=value below a section such as [Service]; continue a line with \\"
+                )
     return sections
 
 
-def _lines(source: Source) -> Iterable[tuple[str, Origin]]:
-    begun, first = "", 0
+def _iter_logical_lines(source: SourceFile) -> Iterable[tuple[str, Origin]]:
+    logical_line, first = "", 0
     for number, line in enumerate([*source.text.split("\n"), ""], 1):
         if line.lstrip().startswith(("#", ";")):
             continue
-        begun, first = begun + line.rstrip(), first or number
-        if (len(begun) - len(begun.rstrip("\\"))) % 2:
-            begun = f"{begun[:-1]} "
+        logical_line, first = logical_line + line.rstrip(), first or number
+        if (len(logical_line) - len(logical_line.rstrip("\\"))) % 2:
+            logical_line = f"{logical_line[:-1]} "
             continue
-        if begun.strip():
-            yield begun.strip(), Origin(source.file, first)
-        begun, first = "", 0
+        if logical_line.strip():
+            yield logical_line.strip(), Origin(source.file, first)
+        logical_line, first = "", 0
 
 
-def _assign(section: dict[str, Node], name: str, node: Node) -> None:
+def _assign_setting(section: dict[str, SettingNode], name: str, node: SettingNode) -> None:
     if node.value is None:
         section.pop(name, None)
-    elif _LISTS.fullmatch(name) and isinstance(items := section.setdefault(name, Node([], node.origin)).value, list):
+    elif _LIST_SETTINGS_PATTERN.fullmatch(name) and isinstance(
+        items := section.setdefault(name, SettingNode([], node.origin)).value, list
+    ):
         items.append(node)
     else:
         section[name] = node
 
 
-def raw_words(text: str) -> list[str]:
+def split_raw_words(text: str) -> list[str]:
     """Return the words of a value, still with their quotes and escapes.
 
     Raises:
         ValueError: a quote is not closed.
     """
-    words = list(_WORD.finditer(text))
+    words = list(_WORD_PATTERN.finditer(text))
     if any(word[1] for word in words):
         raise ValueError("a quote is not closed; close it, or write a backslash before it")
     return [word[0] for word in words]
 
 
-def unquoted(word: str) -> str:
+def unquote_word(word: str) -> str:
     """Return a word without its quotes and escapes.
 
     Raises:
         ValueError: an escape gives a NUL or half a character.
     """
     raw, quote = b"", ""
-    for piece in _PIECE.findall(word):
+    for piece in _CHARACTER_PATTERN.findall(word):
         if piece == quote or (not quote and piece in {'"', "'"}):
             quote = "" if quote else piece
         elif len(piece) <= len(r"\n"):

@@ -10,17 +10,22 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import Agent, Entry, Import, Wait
-from quaestor_actors.importing.commands import run, shell_words
-from quaestor_actors.importing.formats.yaml_file import merged, read_yaml, with_override
-from quaestor_actors.importing.references import NoCounterpartError, path_in
+from quaestor_actors.importing.agents import Dependency, ImportedAgent, ImportedValue, ImportResult
+from quaestor_actors.importing.commands import convert_shell_command, set_command
+from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_trees, read_yaml
+from quaestor_actors.importing.references import NoCounterpartError, resolve_path
 from quaestor_actors.importing.schedules import from_cron, from_interval
-from quaestor_actors.importing.settings import LOGS, Node, Settings, as_text
-from quaestor_actors.importing.source import Origin, absolute
-from quaestor_actors.importing.variables import dotenv, interpolated, variables_in
+from quaestor_actors.importing.settings import LOGS_REASON, SettingNode, SourceSettings, as_text
+from quaestor_actors.importing.source import Origin, make_absolute
+from quaestor_actors.importing.variables import interpolate_variables, read_dotenv, take_variables
 
-_JOINED: Final = frozenset({"environment"})
-_RESTARTS: Final = {"no": "temporary", "exit_on_failure": "temporary", "on_failure": "transient", "always": "permanent"}
+_MERGED_LIST_KEYS: Final = frozenset({"environment"})
+_RESTART_TYPES: Final = {
+    "no": "temporary",
+    "exit_on_failure": "temporary",
+    "on_failure": "transient",
+    "always": "permanent",
+}
 _CONDITIONS: Final = {
     "process_started": "started",
     "process_healthy": "serving",
@@ -28,8 +33,8 @@ _CONDITIONS: Final = {
     "process_completed": "completed",
     "process_completed_successfully": "completed",
 }
-_REASONS: Final = {
-    "log_* *.log_* disable_ansi_colors truncate_log": LOGS,
+_UNSUPPORTED_REASONS: Final = {
+    "log_* *.log_* disable_ansi_colors truncate_log": LOGS_REASON,
     "version is_strict is_tui_disabled mcp* monitor_*": "concerns process-compose itself",
     "description namespace": "agents have names only",
     "is_daemon": "a member must stay in the foreground; take away the option with which the program detaches",
@@ -48,218 +53,234 @@ _REASONS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Project:
-    """What the top of the file gives to all processes."""
+class _ProjectSettings:
+    """The top-level settings of the file, which apply to all processes."""
 
-    folder: Path
+    directory: Path
     dotenv: Mapping[str, str]
-    expands: bool
+    expands_variables: bool
     interpreter: tuple[str, str] = ("bash", "-c")
     vars: Mapping[str, str]
-    variables: Mapping[str, Entry]
+    variables: Mapping[str, ImportedValue]
 
-    def expanded(self, names: Mapping[str, str] | None, text: str, _: Origin) -> str:
-        """Return a text with its variables, and with `{{.NAME}}` unless there are no names."""
-        text = interpolated(text, self.dotenv) if self.expands else text
-        return text if names is None else _rendered(text, names)
+    def expand_text(self, names: Mapping[str, str] | None, text: str, _: Origin) -> str:
+        """Expand the variables in a text, and also `{{.NAME}}` unless `names` is None."""
+        text = interpolate_variables(text, self.dotenv) if self.expands_variables else text
+        return text if names is None else _render_template(text, names)
 
 
-def translate(files: Sequence[Path], found: Import) -> None:
+def translate(files: Sequence[Path], result: ImportResult) -> None:
     """Add the processes of these files, each of which overrides those before it."""
     root = None
-    for file in with_override(files):
-        root = merged(root, _extended(file, found, ()), joined=_JOINED)
+    for file in add_override_file(files):
+        root = merge_trees(root, _read_extending_file(file, result, ()), concatenated_keys=_MERGED_LIST_KEYS)
     assert root is not None  # noqa: S101 - for the type checker
-    plain = Settings(root, found)
-    expands = not plain.value("disable_env_expansion", quantities.truth, default=False)
-    base = _Project(
-        folder=files[0].parent,
-        dotenv=dotenv(found.sources, files[0].with_name(".env")),
-        expands=expands,
+    plain = SourceSettings(root, result)
+    expands_variables = not plain.take_value("disable_env_expansion", quantities.parse_boolean, default=False)
+    base = _ProjectSettings(
+        directory=files[0].parent,
+        dotenv=read_dotenv(result.sources, files[0].with_name(".env")),
+        expands_variables=expands_variables,
         vars={},
         variables={},
     )
-    top = Settings(root, found, expand=partial(base.expanded, None))
-    shell = top.part("shell")
+    top = SourceSettings(root, result, expand=partial(base.expand_text, None))
+    shell = top.take_section("shell")
     project = replace(
         base,
-        interpreter=(shell.text("shell_command") or "bash", shell.text("shell_argument") or "-c"),
-        vars=_vars(top),
-        variables=variables_in(top, "environment", {}),
+        interpreter=(shell.take_text("shell_command") or "bash", shell.take_text("shell_argument") or "-c"),
+        vars=_read_template_vars(top),
+        variables=take_variables(top, "environment", {}),
     )
-    found.name = top.value("name", str, "")
-    processes = top.part("processes")
-    nodes = {name: processes.take(name) or Node(None, processes.place(name)) for name in processes}
-    found.programs = len(nodes)
+    result.name = top.take_value("name", str, "")
+    processes = top.take_section("processes")
+    nodes = {name: processes.take_node(name) or SettingNode(None, processes.locate(name)) for name in processes}
+    result.program_count = len(nodes)
     for name in nodes:
-        _process(name, _inheriting(name, nodes, ()), project, found)
+        _translate_process(name, _resolve_inheritance(name, nodes, ()), project, result)
     # Agents always stop in the reverse order.
-    top.accept("disable_env_expansion", "extends", "ordered_shutdown", "x-*")
-    top.finish(_REASONS)
+    top.mark_translated("disable_env_expansion", "extends", "ordered_shutdown", "x-*")
+    top.warn_about_unused(_UNSUPPORTED_REASONS)
 
 
-def _extended(file: Path, found: Import, before: tuple[Path, ...]) -> Node:
-    """Return the tree of a file, over that of the file which it extends."""
-    root = read_yaml(found.sources.read(file))
-    settings = Settings(root, found)
-    if not (name := settings.text("extends")):
+def _read_extending_file(file: Path, result: ImportResult, visited_chain: tuple[Path, ...]) -> SettingNode:
+    """Return the YAML tree of a file, merged over the tree of the file that it extends."""
+    root = read_yaml(result.sources.read(file))
+    settings = SourceSettings(root, result)
+    if not (name := settings.take_text("extends")):
         return root
-    other = absolute(file.parent / name)
-    if other in before:
-        raise settings.place("extends").error("the files extend each other in a circle; remove this")
-    found.sources.read(other, settings.place("extends"))
+    other = make_absolute(file.parent / name)
+    if other in visited_chain:
+        raise settings.locate("extends").build_error("the files extend each other in a circle; remove this")
+    result.sources.read(other, settings.locate("extends"))
     if other.parent != file.parent:
-        settings.note("extends", "relative paths of the other file start at this directory now; check workingDirectory")
-    return merged(_extended(other, found, (*before, file)), root, joined=_JOINED)
+        settings.add_warning(
+            "extends", "relative paths of the other file start at this directory now; check workingDirectory"
+        )
+    return merge_trees(
+        _read_extending_file(other, result, (*visited_chain, file)), root, concatenated_keys=_MERGED_LIST_KEYS
+    )
 
 
-def _inheriting(name: str, nodes: Mapping[str, Node], before: tuple[str, ...]) -> Node:
+def _resolve_inheritance(name: str, nodes: Mapping[str, SettingNode], visited_chain: tuple[str, ...]) -> SettingNode:
     """Return a process with the settings of the process that it extends."""
     node = nodes[name]
     if not isinstance(node.value, dict) or (link := node.value.get("extends")) is None:
         return node
-    if not isinstance(link.value, str) or link.value not in nodes or link.value in before:
-        raise link.origin.error("extends: expected another process, which does not extend this one")
-    base = _inheriting(link.value, nodes, (*before, name))
+    if not isinstance(link.value, str) or link.value not in nodes or link.value in visited_chain:
+        raise link.origin.build_error("extends: expected another process, which does not extend this one")
+    base = _resolve_inheritance(link.value, nodes, (*visited_chain, name))
     inherited = base.value if isinstance(base.value, dict) else {}
     kept = {key: each for key, each in inherited.items() if key != "disabled"}
-    return merged(Node(kept, node.origin), node, joined=_JOINED)
+    return merge_trees(SettingNode(kept, node.origin), node, concatenated_keys=_MERGED_LIST_KEYS)
 
 
-def _vars(settings: Settings) -> dict[str, str]:
-    part = settings.part("vars")
-    single = [name for name in part if (node := part.take(name)) and isinstance(node.value, str)]
-    return {name: text for name in single if (text := part.text(name)) is not None}
+def _read_template_vars(settings: SourceSettings) -> dict[str, str]:
+    part = settings.take_section("vars")
+    single = [name for name in part if (node := part.take_node(name)) and isinstance(node.value, str)]
+    return {name: text for name in single if (text := part.take_text(name)) is not None}
 
 
-def _rendered(text: str, names: Mapping[str, str]) -> str:
-    def value(found: re.Match[str]) -> str:
-        plain = re.fullmatch(r'\s*(?:\.(\w+)|"([^"\\]*)")\s*', found[1])
+def _render_template(text: str, names: Mapping[str, str]) -> str:
+    def replace_placeholder(match: re.Match[str]) -> str:
+        plain = re.fullmatch(r'\s*(?:\.(\w+)|"([^"\\]*)")\s*', match[1])
         if plain and (plain[1] is None or plain[1] in names):
             return plain[2] if plain[1] is None else names[plain[1]]
         raise NoCounterpartError("a template with more than {{.NAME}} of a known name; write its result")
 
-    return re.sub(r'\{\{((?:"[^"]*"|[^"])*?)\}\}', value, text)
+    return re.sub(r'\{\{((?:"[^"]*"|[^"])*?)\}\}', replace_placeholder, text)
 
 
-def _process(name: str, node: Node, project: _Project, found: Import) -> None:
-    scratch = Agent(name, node.origin)
-    first = Settings(
-        node, scratch, expand=partial(project.expanded, None), path="" if isinstance(node.value, dict) else name
+def _translate_process(name: str, node: SettingNode, project: _ProjectSettings, result: ImportResult) -> None:
+    scratch = ImportedAgent(name, node.origin)
+    first = SourceSettings(
+        node, scratch, expand=partial(project.expand_text, None), path="" if isinstance(node.value, dict) else name
     )
-    count, own = first.value("replicas", quantities.count, 1) or 1, _vars(first)
-    has_templates = not first.value("is_template_disabled", quantities.truth, default=False)
+    count, own = first.take_value("replicas", quantities.parse_process_count, 1) or 1, _read_template_vars(first)
+    has_templates = not first.take_value("is_template_disabled", quantities.parse_boolean, default=False)
     written = repr(node.value)
     are_alike = count == 1 or "PC_REPLICA_NUM" not in written
     for number in range(1 if are_alike else count):
-        agent = found.add(name if are_alike else f"{name}-{number}", node.origin, program=name)
-        agent.notes += scratch.notes
+        agent = result.add_agent(name if are_alike else f"{name}-{number}", node.origin, program=name)
+        agent.warnings += scratch.warnings
         automatic = {"PC_PROC_NAME": name, "PC_REPLICA_NUM": str(number)}
         names = {**project.vars, **own, **automatic} if has_templates else None
-        settings = Settings(node, agent, expand=partial(project.expanded, names))
-        agent.variables = {**project.variables, **variables_in(settings, "environment", {})}
-        agent.variables |= {key: Entry(value) for key, value in automatic.items() if key in written}
+        settings = SourceSettings(node, agent, expand=partial(project.expand_text, names))
+        agent.variables = {**project.variables, **take_variables(settings, "environment", {})}
+        agent.variables |= {key: ImportedValue(value) for key, value in automatic.items() if key in written}
         if are_alike and count > 1:
-            agent.set("processCount", count, settings.origin("replicas"))
-            settings.note("replicas", "the members get no PC_REPLICA_NUM")
-        _start(agent, settings, project, names)
-        _probe(agent, settings, project, names)
-        _lifetime(agent, settings)
-        settings.accept("replicas", "vars", "is_template_disabled", "extends", "x-*")
-        settings.finish(_REASONS)
+            agent.set("processCount", count, settings.find_origin("replicas"))
+            settings.add_warning("replicas", "the members get no PC_REPLICA_NUM")
+        _translate_start_settings(agent, settings, project, names)
+        _translate_probe(agent, settings, project, names)
+        _translate_lifecycle(agent, settings)
+        settings.mark_translated("replicas", "vars", "is_template_disabled", "extends", "x-*")
+        settings.warn_about_unused(_UNSUPPORTED_REASONS)
 
 
-def _command(settings: Settings, project: _Project, names: Mapping[str, str] | None) -> list[str]:
-    """Return the words of `command`. The shell replaces its variables, as it gets those of .env, too."""
-    if (node := settings.take("command")) and node.value:
-        with settings.reading("command", node.origin):
+def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None) -> list[str]:
+    """Return the words of `command`. The shell expands its variables, since it also gets those of .env."""
+    if (node := settings.take_node("command")) and node.value:
+        with settings.guard_translation("command", node.origin):
             text = as_text(node)
-            if project.expands:
+            if project.expands_variables:
                 # Within single quotes the shell would replace nothing.
                 is_quoted = re.search(r"'[^']*(?<!\$)\$\{[^']*'", text) and "'" not in re.sub("'[^']*'", "", text)
-                text = interpolated(text, project.dotenv, only_braces=True) if is_quoted else text.replace("$$", "$")
-            return shell_words(text if names is None else _rendered(text, names), project.interpreter)
+                text = (
+                    interpolate_variables(text, project.dotenv, only_braces=True)
+                    if is_quoted
+                    else text.replace("$$", "$")
+                )
+            return convert_shell_command(text if names is None else _render_template(text, names), project.interpreter)
     return []
 
 
-def _start(agent: Agent, settings: Settings, project: _Project, names: Mapping[str, str] | None) -> None:
-    directory = path_in(str(project.folder), settings.text("working_dir") or ".")
-    agent.set("workingDirectory", directory, settings.origin("working_dir"))
-    has_dotenv = not settings.value("is_dotenv_disabled", quantities.truth, default=False) and project.dotenv
-    files = [str(project.folder / ".env")] if has_dotenv else []
-    if own := settings.text("env_file"):
-        files.append(path_in(directory, own))
+def _translate_start_settings(
+    agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None
+) -> None:
+    directory = resolve_path(str(project.directory), settings.take_text("working_dir") or ".")
+    agent.set("workingDirectory", directory, settings.find_origin("working_dir"))
+    has_dotenv = (
+        not settings.take_value("is_dotenv_disabled", quantities.parse_boolean, default=False) and project.dotenv
+    )
+    files = [str(project.directory / ".env")] if has_dotenv else []
+    if own := settings.take_text("env_file"):
+        files.append(resolve_path(directory, own))
     if files:
-        agent.set("envFile", files, settings.origin("env_file"))
-    if not any((node := settings.take(name)) and node.value for name in ("command", "entrypoint")):
-        raise agent.origin.error(f"{agent.program} has no command; add one, or name the file that this one overrides")
-    if words := _command(settings, project, names):
-        run(agent, words, settings.origin("command"))
-        settings.note("entrypoint", "process-compose ignores it beside command")
-    elif items := settings.items("entrypoint"):
-        with settings.reading("entrypoint", settings.place("entrypoint")):
-            run(agent, [settings.text_of(item) for item in items], settings.origin("entrypoint"))
-    others = settings.part("depends_on")
+        agent.set("envFile", files, settings.find_origin("env_file"))
+    if not any((node := settings.take_node(name)) and node.value for name in ("command", "entrypoint")):
+        raise agent.origin.build_error(
+            f"{agent.program} has no command; add one, or name the file that this one overrides"
+        )
+    if words := _read_command(settings, project, names):
+        set_command(agent, words, settings.find_origin("command"))
+        settings.add_warning("entrypoint", "process-compose ignores it beside command")
+    elif items := settings.take_items("entrypoint"):
+        with settings.guard_translation("entrypoint", settings.locate("entrypoint")):
+            set_command(agent, [settings.expand_node(item) for item in items], settings.find_origin("entrypoint"))
+    others = settings.take_section("depends_on")
     for other in others:
-        link = others.part(other)
-        condition = link.value("condition", partial(quantities.one_of, _CONDITIONS), "started")
-        agent.waits.append(Wait(other, condition, "depends_on", others.place(other)))
-        if link.text("condition") == "process_completed":
-            link.note("condition", "became completed, which holds only after the exit code 0")
+        link = others.take_section(other)
+        condition = link.take_value("condition", partial(quantities.parse_choice, _CONDITIONS), "started")
+        agent.dependencies.append(Dependency(other, condition, "depends_on", others.locate(other)))
+        if link.take_text("condition") == "process_completed":
+            link.add_warning("condition", "became completed, which holds only after the exit code 0")
 
 
-def _probe(agent: Agent, settings: Settings, project: _Project, names: Mapping[str, str] | None) -> None:
+def _translate_probe(
+    agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None
+) -> None:
     name = "readiness_probe" if "readiness_probe" in settings else "liveness_probe"
-    probe = settings.part(name)
-    if words := _command(probe.part("exec"), project, names) if "exec" in probe else []:
-        agent.set("probe", "exec", settings.origin(name))
-        agent.set("probeCommand", words, probe.origin("exec"))
+    probe = settings.take_section(name)
+    if words := _read_command(probe.take_section("exec"), project, names) if "exec" in probe else []:
+        agent.set("probe", "exec", settings.find_origin(name))
+        agent.set("probeCommand", words, probe.find_origin("exec"))
     elif "http_get" in probe:
-        with settings.reading(name, settings.place(name)):
-            _http(agent, probe.part("http_get"))
+        with settings.guard_translation(name, settings.locate(name)):
+            _translate_http_probe(agent, probe.take_section("http_get"))
     if agent.get("probe") != "none":
-        period = probe.value("period_seconds", quantities.whole, 0) or 10
-        failures = probe.value("failure_threshold", quantities.whole, 0) or 3
-        timeout = probe.value("timeout_seconds", quantities.whole, 0) or 1
-        delay = probe.value("initial_delay_seconds", quantities.whole, 0)
-        agent.set("probeIntervalSeconds", period, probe.origin("period_seconds"))
-        agent.set("probeTimeoutSeconds", timeout, probe.origin("timeout_seconds"))
-        agent.set("failureThreshold", failures, probe.origin("failure_threshold"))
-        agent.set("startupWaitSeconds", delay + period * failures, probe.origin("initial_delay_seconds"))
-        if probe.value("success_threshold", quantities.whole, 1) > 1:
-            probe.note("success_threshold", "one good check is enough here")
+        period = probe.take_value("period_seconds", quantities.parse_integer, 0) or 10
+        failures = probe.take_value("failure_threshold", quantities.parse_integer, 0) or 3
+        timeout = probe.take_value("timeout_seconds", quantities.parse_integer, 0) or 1
+        delay = probe.take_value("initial_delay_seconds", quantities.parse_integer, 0)
+        agent.set("probeIntervalSeconds", period, probe.find_origin("period_seconds"))
+        agent.set("probeTimeoutSeconds", timeout, probe.find_origin("timeout_seconds"))
+        agent.set("failureThreshold", failures, probe.find_origin("failure_threshold"))
+        agent.set("startupWaitSeconds", delay + period * failures, probe.find_origin("initial_delay_seconds"))
+        if probe.take_value("success_threshold", quantities.parse_integer, 1) > 1:
+            probe.add_warning("success_threshold", "one good check is enough here")
 
 
-def _http(agent: Agent, request: Settings) -> None:
-    is_secure = request.value("scheme", str.lower, "http") == "https"
-    port = request.value("port", quantities.whole, None if "port" in request else 443 if is_secure else 80)
-    host, path = request.text("host") or "127.0.0.1", request.text("path") or "/"
+def _translate_http_probe(agent: ImportedAgent, request: SourceSettings) -> None:
+    is_secure = request.take_value("scheme", str.lower, "http") == "https"
+    port = request.take_value("port", quantities.parse_integer, None if "port" in request else 443 if is_secure else 80)
+    host, path = request.take_text("host") or "127.0.0.1", request.take_text("path") or "/"
     if port is None or agent.get("processCount"):
         raise NoCounterpartError("a probe by HTTP needs a known port for each member; add `probe` and `ports`")
     agent.set("probe", "http", request.node.origin)
-    agent.set("probePath", path if path.startswith("/") else f"/{path}", request.origin("path"))
-    agent.set("hostName", host, request.origin("host"))
-    agent.set("ports", port, request.origin("port"))
+    agent.set("probePath", path if path.startswith("/") else f"/{path}", request.find_origin("path"))
+    agent.set("hostName", host, request.find_origin("host"))
+    agent.set("ports", port, request.find_origin("port"))
     if is_secure:
         agent.set("useTLS", value=True)
 
 
-def _lifetime(agent: Agent, settings: Settings) -> None:
-    availability, shutdown = settings.part("availability"), settings.part("shutdown")
-    availability.move("restart", "restart", partial(quantities.one_of, _RESTARTS), "temporary")
-    pause = availability.value("backoff_seconds", quantities.number, 1.0)
+def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
+    availability, shutdown = settings.take_section("availability"), settings.take_section("shutdown")
+    availability.translate_to_key("restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary")
+    delay = availability.take_value("backoff_seconds", quantities.parse_number, 1.0)
     if agent.get("restart") != "temporary":
-        agent.pause_restarts(max(pause, 1), availability.origin("backoff_seconds"))
-    if availability.text("restart") == "exit_on_failure":
-        availability.note("restart", "a failure of this program does not stop the cluster")
-    shutdown.move("signal", "stopSignal", quantities.signal_name)
-    shutdown.move("timeout_seconds", "maxShutdownTimeSeconds", quantities.whole, 10)
-    timing = settings.part("schedule")
+        agent.set_backoff(max(delay, 1), availability.find_origin("backoff_seconds"))
+    if availability.take_text("restart") == "exit_on_failure":
+        availability.add_warning("restart", "a failure of this program does not stop the cluster")
+    shutdown.translate_to_key("signal", "stopSignal", quantities.parse_signal_name)
+    shutdown.translate_to_key("timeout_seconds", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
+    timing = settings.take_section("schedule")
     if "schedule" in settings:
-        by_clock = timing.value("cron", from_cron, "")
-        by_interval = timing.value("interval", lambda text: from_interval(quantities.seconds(text)), "")
-        agent.make_job(by_clock or by_interval or "manual", settings.place("schedule"))
-        timing.move("timezone", "timeZone", str)
+        by_clock = timing.take_value("cron", from_cron, "")
+        by_interval = timing.take_value("interval", lambda text: from_interval(quantities.parse_duration_s(text)), "")
+        agent.make_job(by_clock or by_interval or "manual", settings.locate("schedule"))
+        timing.translate_to_key("timezone", "timeZone", str)
     for name in ("disabled", "is_disabled", "is_foreground"):
-        if settings.value(name, quantities.truth, default=False):
-            agent.keep_stopped(settings.place(name), name)
+        if settings.take_value(name, quantities.parse_boolean, default=False):
+            agent.keep_stopped(settings.locate(name), name)

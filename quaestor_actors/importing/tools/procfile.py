@@ -7,62 +7,62 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.importing.agents import Entry, Import, Wait
-from quaestor_actors.importing.commands import run, shell_words
-from quaestor_actors.importing.references import OWN_PORT
-from quaestor_actors.importing.source import Origin, Source
-from quaestor_actors.importing.variables import dotenv
+from quaestor_actors.importing.agents import Dependency, ImportedValue, ImportResult
+from quaestor_actors.importing.commands import convert_shell_command, set_command
+from quaestor_actors.importing.references import PORT_PLACEHOLDER
+from quaestor_actors.importing.source import Origin, SourceFile
+from quaestor_actors.importing.variables import read_dotenv
 
-PROCESS: Final = re.compile(r"\s*([\w.-]+)\s*:\s*(\S.*)")
+PROCESS_LINE_PATTERN: Final = re.compile(r"\s*([\w.-]+)\s*:\s*(\S.*)")
 
 _FIRST_PORT: Final = 5000
-_PORTS_APART: Final = 100
+_PORT_STEP: Final = 100
 _STOP_SECONDS: Final = 30
-_RELEASE: Final = "release"
-"""Heroku runs this process once, before the others."""
-_BY_HAND: Final = frozenset({"console", "rake"})
+_RELEASE_PROCESS: Final = "release"
+"""The name of the process that Heroku runs once, before the others."""
+_MANUAL_PROCESSES: Final = frozenset({"console", "rake"})
 
 
-def translate(files: Sequence[Path], found: Import) -> None:
+def translate(files: Sequence[Path], result: ImportResult) -> None:
     """Add the processes of these files."""
     processes: dict[str, tuple[str, Origin]] = {}
     for file in files:
-        for name, command, origin in _processes(found.sources.read(file)):
+        for name, command, origin in _parse_processes(result.sources.read(file)):
             if name in processes:
-                found.note(processes[name][1], name, "a later line has the same name, and replaces this one")
+                result.add_warning(processes[name][1], name, "a later line has the same name, and replaces this one")
             processes[name] = command, origin
     env_file = files[0].with_name(".env")
-    variables = dotenv(found.sources, env_file)
+    variables = read_dotenv(result.sources, env_file)
     first_port = int(variables["PORT"]) if re.fullmatch("[0-9]{1,5}", variables.get("PORT", "")) else _FIRST_PORT
-    found.programs = len(processes)
-    by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE))
+    result.program_count = len(processes)
+    by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE_PROCESS))
     for name, (command, origin) in processes.items():
-        agent = found.add(name, origin)
+        agent = result.add_agent(name, origin)
         agent.set("workingDirectory", str(origin.file.parent))
         if variables:
             agent.set("envFile", str(env_file))
         if name == "web" or re.search(r"\$\{?PORT\b", command):
-            agent.set("ports", first_port + by_port.index(name) * _PORTS_APART)
-            agent.variables["PORT"] = Entry(OWN_PORT)
-        run(agent, shell_words(command), origin)
-        agent.set("restart", "temporary" if name == _RELEASE else "permanent")
+            agent.set("ports", first_port + by_port.index(name) * _PORT_STEP)
+            agent.variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
+        set_command(agent, convert_shell_command(command), origin)
+        agent.set("restart", "temporary" if name == _RELEASE_PROCESS else "permanent")
         agent.set("maxShutdownTimeSeconds", _STOP_SECONDS)
-        if name != _RELEASE and _RELEASE in processes:
-            agent.waits.append(Wait(_RELEASE, "completed", _RELEASE, origin))
-        if name in _BY_HAND:
+        if name != _RELEASE_PROCESS and _RELEASE_PROCESS in processes:
+            agent.dependencies.append(Dependency(_RELEASE_PROCESS, "completed", _RELEASE_PROCESS, origin))
+        if name in _MANUAL_PROCESSES:
             agent.keep_stopped(origin, name)
-    found.differences += [
+    result.differences += [
         "A process that ends is restarted, as on Heroku; foreman and honcho would end all others.",
         "PORT is set for `web`, and for commands that name $PORT.",
     ]
 
 
-def _processes(source: Source) -> list[tuple[str, str, Origin]]:
-    source.keep_comments(found.span(1) for found in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
+def _parse_processes(source: SourceFile) -> list[tuple[str, str, Origin]]:
+    source.keep_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
     processes = []
     for number, line in enumerate(source.text.split("\n"), 1):
-        if process := PROCESS.fullmatch(line):
+        if process := PROCESS_LINE_PATTERN.fullmatch(line):
             processes.append((process[1], process[2], Origin(source.file, number)))
         elif line.strip() and not line.lstrip().startswith("#"):
-            raise Origin(source.file, number).error("expected NAME: COMMAND on one line; begin a comment with #")
+            raise Origin(source.file, number).build_error("expected NAME: COMMAND on one line; begin a comment with #")
     return processes

@@ -9,27 +9,27 @@ from quaestor_actors.actors.messages.configuration import ConfigurationReply, Co
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ReloadReply, ReloadRequest
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.operations.actions.trial import wait_for_launcher
-from quaestor_actors.operations.queries.hosts import ask_root, fetch_here_in
+from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
 
 
-def ask_first_release(
-    directory: Path, request: ConfigurationRequest, read: Callable[[], ClusterSpec]
+def send_to_first_release(
+    directory: Path, request: ConfigurationRequest, read_spec: Callable[[], ClusterSpec]
 ) -> ConfigurationReply:
     """Carry out a request with the messages of 0.1.0, and return the reply that a later launcher would send.
 
     Args:
         directory: the cluster's runtime directory.
-        request: of an operator.
-        read: returns the configuration of the files.
+        request: an operator's request.
+        read_spec: returns the configuration of the files.
     """
     if request.canary or request.entry:
         refusal = "the launcher is of 0.1.0, which has neither canaries nor rollbacks; restart the cluster first"
         return ConfigurationReply(request_id="", refusal=refusal)
     if request.only_plans:
-        spec = read()
+        spec = read_spec()
         planned = ask_root(directory, lambda request_id: PlanRequest(request_id=request_id, spec=spec), PlanReply)
         return ConfigurationReply(request_id="", plan=planned.plan)
-    reloads = fetch_here_in(directory).tree.reloads
+    reloads = fetch_local_status(directory).tree.reloads
     ask_root(directory, lambda request_id: ReloadRequest(request_id=request_id), ReloadReply)
     wait_for_launcher(directory, lambda tree: tree.reloads != reloads)
     return ConfigurationReply(request_id="")

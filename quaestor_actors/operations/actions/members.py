@@ -6,39 +6,41 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.core.hosts.selector import ChosenOnHosts, HostMembers, choose_on_hosts
+from quaestor_actors.core.hosts.selector import HostMembers, MultiHostSelection, select_members_on_hosts
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, ask_status, why_not
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, explain_unreachable_host, fetch_host_views
 from quaestor_actors.operations.queries.selection import no_member
-from quaestor_actors.operations.remarks import remark
-from quaestor_actors.operations.waiting.goals import Goal, WantedState, goals_for
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.waiting.goals import Goal, WantedState, build_goals
 
-OUTCOMES = {
-    Command.START: WantedState.SERVING,
-    Command.STOP: WantedState.STOPPED,
-    Command.RESTART: WantedState.RESTARTED,
-    Command.RESTART_ROLLING: WantedState.RESTARTED,
-    Command.DRAIN: WantedState.DRAINED,
-    Command.RUN_NOW: WantedState.RAN,
+WANTED_STATE_BY_COMMAND = {
+    MemberCommand.START: WantedState.SERVING,
+    MemberCommand.STOP: WantedState.STOPPED,
+    MemberCommand.RESTART: WantedState.RESTARTED,
+    MemberCommand.RESTART_ROLLING: WantedState.RESTARTED,
+    MemberCommand.DRAIN: WantedState.DRAINED,
+    MemberCommand.RUN_NOW: WantedState.RAN,
 }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Commanded:
+class CommandOutcome:
     """The outcome of sending a command to members."""
 
     goals: tuple[Goal, ...]
-    """Of the members whose hosts have got it."""
+    """The goals of the members whose hosts have received the command."""
     has_failed: bool = False
-    """Some host has not obeyed; a remark says which one, and why."""
+    """Whether a host has not carried out the command. A remark says which one, and why."""
 
 
-def command_members(directory: Path, command: Command, selectors: Iterable[str], *, by: str = "") -> Commanded:
-    """Command members on their hosts. Unless every selector names a member, nothing is done.
+def run_member_command(
+    directory: Path, command: MemberCommand, selectors: Iterable[str], *, by: str = ""
+) -> CommandOutcome:
+    """Send a command to members on their hosts. Unless every selector names a member, nothing is done.
 
     Args:
         directory: the cluster's runtime directory.
@@ -50,37 +52,39 @@ def command_members(directory: Path, command: Command, selectors: Iterable[str],
         ConflictError: a selector names no member, or a service where a job is needed.
         OperationError: a selector names only members of a host that cannot be reached.
     """
-    hosts = ask_status(directory)
-    chosen = _choose(hosts, selectors, directory.name)
-    if command is Command.RUN_NOW:
+    hosts = fetch_host_views(directory)
+    chosen = _select_members(hosts, selectors, directory.name)
+    if command is MemberCommand.RUN_NOW:
         _refuse_services(hosts, chosen)
-    answers = send_command(directory, command, chosen.members, by=by)
-    for host in chosen.left_out:
-        remark(f"left out: {why_not(hosts[host])}")
+    answers = send_command(directory, command, chosen.members_by_host, by=by)
+    for host in chosen.skipped_hosts:
+        emit_remark(f"left out: {explain_unreachable_host(hosts[host])}")
     goals: list[Goal] = []
     has_failed = False
-    for host in chosen.members:
-        failure, tree = _failure(answers.get(host)), hosts[host].tree
+    for host in chosen.members_by_host:
+        failure, tree = _explain_failure(answers.get(host)), hosts[host].tree
         if failure:
             has_failed = True
-            remark(f"{host or 'the cluster'} {failure}")
+            emit_remark(f"{host or 'the cluster'} {failure}")
         elif tree is not None:
-            is_rolling = command is Command.RESTART_ROLLING
-            goals += goals_for(tree, answers[host].members, OUTCOMES[command], host=host, is_rolling=is_rolling)
-    return Commanded(goals=tuple(goals), has_failed=has_failed)
+            is_rolling = command is MemberCommand.RESTART_ROLLING
+            goals += build_goals(
+                tree, answers[host].members, WANTED_STATE_BY_COMMAND[command], host=host, is_rolling=is_rolling
+            )
+    return CommandOutcome(goals=tuple(goals), has_failed=has_failed)
 
 
-def _refuse_services(hosts: Mapping[str, HostView], chosen: ChosenOnHosts) -> None:
-    for host, names in chosen.members.items():
+def _refuse_services(hosts: Mapping[str, HostView], chosen: MultiHostSelection) -> None:
+    for host, names in chosen.members_by_host.items():
         tree = hosts[host].tree
         for member in () if tree is None else tree.members:
             if member.member in names and member.job is None:
                 agent = member.member.rpartition("/")[0]
-                remedy = f"to restart it: {quaestor('restart', agent)}"
+                remedy = f"to restart it: {format_advised_command('restart', agent)}"
                 raise ConflictError(f"{agent} has no schedule, so it is no job; nothing was done; {remedy}")
 
 
-def _choose(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> ChosenOnHosts:
+def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> MultiHostSelection:
     """Return the members that selectors name on the hosts that can be reached.
 
     Raises:
@@ -94,22 +98,23 @@ def _choose(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: st
         )
         for name, host in hosts.items()
     }
-    chosen = choose_on_hosts(selectors, known)
-    if chosen.unknown:
-        raise no_member(cluster, chosen.unknown, hosts, effect="; nothing was done")
-    if chosen.out_of_reach:
-        text, host = chosen.out_of_reach[0]
-        raise OperationError(f"{text!r} is on {why_not(hosts[host])}; nothing was done")
+    chosen = select_members_on_hosts(selectors, known)
+    if chosen.unknown_selectors:
+        raise no_member(cluster, chosen.unknown_selectors, hosts, effect="; nothing was done")
+    if chosen.unreachable_selectors:
+        text, host = chosen.unreachable_selectors[0]
+        raise OperationError(f"{text!r} is on {explain_unreachable_host(hosts[host])}; nothing was done")
     return chosen
 
 
 def send_command(
-    directory: Path, command: Command, members: Mapping[str, tuple[str, ...]], *, by: str = ""
+    directory: Path, command: MemberCommand, members: Mapping[str, tuple[str, ...]], *, by: str = ""
 ) -> dict[str, CommandReply]:
     """Send the command to the hosts of these members, and return their answers by host.
 
     Raises:
-        ConflictError: on one machine, a member is not there any more. Among several hosts, others may have obeyed.
+        ConflictError: on one machine, a member is not there any more. Among several hosts, others may have carried it
+            out.
     """
     requests = {
         host: CommandRequest(request_id="", command=command, selectors=names, by=by) for host, names in members.items()
@@ -123,8 +128,8 @@ def send_command(
     return answers
 
 
-def _failure(reply: CommandReply | None) -> str:
-    """Return why a host did not obey a command; empty if it did."""
+def _explain_failure(reply: CommandReply | None) -> str:
+    """Return why a host did not carry out a command; empty if it did."""
     if reply is None:
         return "does not answer, and may have got the command or not"
     # The configuration may have changed a moment ago.

@@ -1,4 +1,4 @@
-"""Another number of members for an agent that runs, on any host of a cluster."""
+"""Changes the number of members of a running agent, on any host of a cluster."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from pathlib import Path
 from quaestor_actors.actors.messages.operator import ScaleReply, ScaleRequest
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.core.changes.plan import Action
-from quaestor_actors.core.hosts.selector import on_host, spelled
+from quaestor_actors.core.changes.plan import PlanAction
+from quaestor_actors.core.hosts.selector import match_spelling, qualify_with_host
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, own_host, why_not
-from quaestor_actors.operations.waiting.goals import Goal, WantedState, goals_of_plan
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, explain_unreachable_host, read_own_host_name
+from quaestor_actors.operations.waiting.goals import Goal, WantedState, build_plan_goals
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Scaled:
-    """An agent with another number of members, or the reason why it cannot have that number."""
+class ScaleOutcome:
+    """The outcome of scaling an agent: the actions and goals, or the reason for the refusal."""
 
     agent: str
-    """With its host among several: `Worker@a3`."""
+    """The agent's name, with its host if there are several: `Worker@a3`."""
     host: str = ""
-    """Its host; empty: this one."""
-    actions: tuple[Action, ...] = ()
-    """None: it has that number already, or cannot have it."""
+    """The agent's host; empty: this one."""
+    actions: tuple[PlanAction, ...] = ()
+    """The planned actions; empty: the agent has that number of members already, or cannot have it."""
     goals: tuple[Goal, ...] = ()
     refusal: str = ""
     """Why nothing was done, for people."""
 
 
-def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Scaled:
+def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> ScaleOutcome:
     """Run this number of members of an agent, until the cluster reads its configuration again.
 
     Args:
@@ -45,32 +45,32 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
         ConflictError: there is no such agent or host.
         OperationError: the host cannot be reached, or does not answer.
     """
-    here = own_host(directory)
-    agent, host = _split(agent, here)
-    elsewhere = "" if host.lower() == here.lower() else host
-    elsewhere, before = _host_of(directory, elsewhere, agent)
+    here = read_own_host_name(directory)
+    agent, host = _split_agent_and_host(agent, here)
+    other_host = "" if host.lower() == here.lower() else host
+    other_host, before = _find_agent_host(directory, other_host, agent)
     agents = [each.agent for each in before.agents]
-    agent = spelled(agent, agents)
-    reply = _scale(directory, elsewhere, ScaleRequest(request_id="", agent=agent, count=count, by=by))
-    scaled = Scaled(agent=on_host(agent, host), host=elsewhere)
+    agent = match_spelling(agent, agents)
+    reply = _send_scale_request(directory, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
+    scaled = ScaleOutcome(agent=qualify_with_host(agent, host), host=other_host)
     if (refused := reply.refused) is not None:
         if refused.is_unknown:
             # Only a wrong name needs this.
-            from quaestor_actors.core.hosts.near_names import instead_of
+            from quaestor_actors.core.hosts.near_names import suggest_names
 
             what = f"{refused.reason} in the cluster {directory.name!r}; nothing was done"
-            raise ConflictError(f"{what}. {instead_of(agent, (), agents)}")
+            raise ConflictError(f"{what}. {suggest_names(agent, (), agents)}")
         return replace(scaled, refusal=f"{refused.reason}; nothing was done")
     # The plan names each new member, so no specification is needed.
-    found = goals_of_plan(reply.plan, ClusterSpec(name=directory.name), replace(before, agents=()), host=elsewhere)
-    # A change that is under way may replace the members later. That is not this command's to wait for.
+    found = build_plan_goals(reply.plan, ClusterSpec(name=directory.name), replace(before, agents=()), host=other_host)
+    # A change that is under way may replace the members later. This command does not wait for that.
     goals = tuple(
         each if each.outcome is WantedState.GONE else replace(each, outcome=WantedState.SERVING) for each in found
     )
     return replace(scaled, actions=reply.plan.actions, goals=goals)
 
 
-def _split(text: str, here: str) -> tuple[str, str]:
+def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
     """Return the agent and its host: the host of this command if the text names none. On one machine it is empty."""
     agent, at, host = text.rpartition("@")
     if not here or not at:
@@ -78,12 +78,12 @@ def _split(text: str, here: str) -> tuple[str, str]:
     return agent, host
 
 
-def _host_of(directory: Path, elsewhere: str, agent: str) -> tuple[str, TreeView]:
+def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str, TreeView]:
     """Return the host on which an agent is to be scaled: its name as requests need it, and its tree.
 
     Args:
         directory: the cluster's runtime directory.
-        elsewhere: the name of another host; empty: this one.
+        other_host: the name of another host; empty: this one.
         agent: for the message if the host cannot be reached.
 
     Raises:
@@ -92,17 +92,19 @@ def _host_of(directory: Path, elsewhere: str, agent: str) -> tuple[str, TreeView
         NotRunningError: this host's root has ended, or does not answer.
     """
     status = StatusRequest(request_id="")
-    hosts, _ = ask_hosts(directory, status if elsewhere else {THIS_HOST: status})
-    host = next((each for each in hosts.values() if each.name.lower() == elsewhere.lower()), None)
+    hosts, _ = ask_hosts(directory, status if other_host else {THIS_HOST: status})
+    host = next((each for each in hosts.values() if each.name.lower() == other_host.lower()), None)
     if host is None:
-        shown = f"`{quaestor('hosts')}` shows them"
-        raise ConflictError(f"the cluster {directory.name!r} has no host {elsewhere!r}; nothing was done ({shown})")
+        hint = f"`{format_advised_command('hosts')}` shows them"
+        raise ConflictError(f"the cluster {directory.name!r} has no host {other_host!r}; nothing was done ({hint})")
     if not host.is_current or host.tree is None:
-        raise OperationError(f"{on_host(agent, elsewhere)!r} is on {why_not(host)}; nothing was done")
+        raise OperationError(
+            f"{qualify_with_host(agent, other_host)!r} is on {explain_unreachable_host(host)}; nothing was done"
+        )
     return host.name, host.tree
 
 
-def _scale(directory: Path, host: str, request: ScaleRequest) -> ScaleReply:
+def _send_scale_request(directory: Path, host: str, request: ScaleRequest) -> ScaleReply:
     """Have an agent scaled, and return the answer.
 
     Raises:
@@ -114,6 +116,6 @@ def _scale(directory: Path, host: str, request: ScaleRequest) -> ScaleReply:
     if not isinstance(reply, ScaleReply):
         who = host or "the cluster"
         raise OperationError(
-            f"{who} does not answer, and may have got the command or not: `{quaestor('status')}` shows it"
+            f"{who} does not answer, and may have got the command or not: `{format_advised_command('status')}` shows it"
         )
     return reply

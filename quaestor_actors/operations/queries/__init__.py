@@ -1,1 +1,1 @@
-"""Where commands get what they show: from running clusters, from files, from etcd."""
+"""The queries that fetch the data of commands: from running clusters, from files, from etcd."""

@@ -9,12 +9,12 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.view import HostView, JobView, MemberView
 from quaestor_actors.core.backup.contents import Backup, JobName, select_group
-from quaestor_actors.core.job.record import Record, record_in
+from quaestor_actors.core.job.record import JobHistory, parse_job_record
 from quaestor_actors.core.peers import keys
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.queries.backup_etcd import Etcd, find_cluster_etcd, list_daemon_etcds
-from quaestor_actors.operations.queries.hosts import ask_status, running_cluster, why_not
-from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_cluster_etcd, list_daemon_etcds
+from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, find_running_cluster
+from quaestor_actors.operations.remarks import emit_remark
 
 
 def collect_backup(cluster: str | None, group: str | None) -> Backup:
@@ -28,30 +28,37 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
     """
     etcds = list_daemon_etcds()
     if group is not None:
-        found = _read_etcd(_find_group_etcd(group, etcds), keys.source_key("", group))
-        return replace(select_group(found, group), source=found.source)
+        found = _read_backup_from_etcd(_find_group_etcd(group, etcds), keys.build_backup_source_key("", group))
+        return replace(select_group(found, group), source_id=found.source_id)
     try:
-        directory = running_cluster(cluster)
+        directory = find_running_cluster(cluster)
     except NotRunningError as error:
         if cluster is not None:
             raise
-        return _read_etcd(_find_only_etcd(etcds, error), keys.source_key("", ""))
+        return _read_backup_from_etcd(_find_only_etcd(etcds, error), keys.build_backup_source_key("", ""))
     etcd = find_cluster_etcd(directory, etcds) or min(etcds.values(), key=lambda each: not each.is_local, default=None)
     for name in sorted(name for each in etcds.values() if etcd and each.name != etcd.name for name in each.groups):
-        remark(f"left out: the group {name} uses another etcd, so it needs a backup with --group")
-    backup = Backup(taken_at=time.time()) if etcd is None else _read_etcd(etcd, keys.source_key(directory.name, ""))
-    return replace(backup, cluster=directory.name, jobs={**_collect_jobs(directory), **backup.jobs})
+        emit_remark(f"left out: the group {name} uses another etcd, so it needs a backup with --group")
+    backup = (
+        Backup(taken_at=time.time())
+        if etcd is None
+        else _read_backup_from_etcd(etcd, keys.build_backup_source_key(directory.name, ""))
+    )
+    return replace(backup, cluster=directory.name, jobs={**_collect_job_records(directory), **backup.jobs})
 
 
-def list_floating(hosts: Mapping[str, HostView]) -> set[str]:
-    """Return the floating members that have a place."""
+def list_floating_members(hosts: Mapping[str, HostView]) -> set[str]:
+    """Return the floating members that are placed on a host."""
     views = (host.tree.coordination for host in hosts.values() if host.tree is not None)
     return {place.member for view in views if view is not None for place in view.places}
 
 
 def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobName, MemberView, bool]]:
     """Return each member as its host has last reported it: its agent and host, its view, and whether it floats."""
-    trees, floating = {name: host.tree for name, host in hosts.items() if host.tree is not None}, list_floating(hosts)
+    trees, floating = (
+        {name: host.tree for name, host in hosts.items() if host.tree is not None},
+        list_floating_members(hosts),
+    )
     return [
         (JobName(each.member.rpartition("/")[0], host), each, each.member in floating)
         for host, tree in trees.items()
@@ -59,7 +66,7 @@ def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobName, MemberVie
     ]
 
 
-def _find_group_etcd(group: str, etcds: Mapping[str, Etcd]) -> Etcd:
+def _find_group_etcd(group: str, etcds: Mapping[str, BackupEtcd]) -> BackupEtcd:
     if not etcds:
         raise NotRunningError(f"no process here has joined a group: run this on a machine with a member of {group}")
     for etcd in etcds.values():
@@ -68,7 +75,7 @@ def _find_group_etcd(group: str, etcds: Mapping[str, Etcd]) -> Etcd:
     raise ConflictError(f"there is no group {group!r} (`quaestor peers` shows the groups here)")
 
 
-def _find_only_etcd(etcds: Mapping[str, Etcd], no_cluster: NotRunningError) -> Etcd:
+def _find_only_etcd(etcds: Mapping[str, BackupEtcd], no_cluster: NotRunningError) -> BackupEtcd:
     used = [each for each in etcds.values() if each.groups] or list(etcds.values())
     if not used:
         raise NotRunningError(f"no process here has joined a group, and {no_cluster}")
@@ -78,25 +85,25 @@ def _find_only_etcd(etcds: Mapping[str, Etcd], no_cluster: NotRunningError) -> E
     return used[0]
 
 
-def _read_etcd(etcd: Etcd, source_key: str) -> Backup:
+def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
     # The backup of a cluster without etcd needs no gRPC.
-    from quaestor_actors.adapters.etcd.backup import create_source, read_stored
+    from quaestor_actors.adapters.etcd.backup import ensure_backup_source, read_snapshot
 
-    if refusal := etcd.use(lambda store: create_source(store, source_key)):
-        remark(f"replacing this backup may need --force, because its source cannot be noted in etcd: {refusal}")
-    stored = etcd.use(lambda store: read_stored(store, etcd.cluster))
+    if refusal := etcd.run_with_store(lambda store: ensure_backup_source(store, source_key)):
+        emit_remark(f"replacing this backup may need --force, because its source cannot be noted in etcd: {refusal}")
+    stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
     jobs = {}
     for agent, text in stored.jobs.items():
         try:
-            jobs[JobName(agent)] = record_in(text)
+            jobs[JobName(agent)] = parse_job_record(text)
         except ValueError as error:
-            remark(f"left out: the record of {agent} in etcd cannot be read: {error}")
+            emit_remark(f"left out: the record of {agent} in etcd cannot be read: {error}")
     joined = {name for name, group in stored.groups.items() if group.members}
     return Backup(
         taken_at=time.time(),
-        source=stored.sources.get(source_key, ""),
+        source_id=stored.sources.get(source_key, ""),
         is_local=etcd.is_local,
-        highest=stored.highest,
+        highest_revision=stored.highest_revision,
         groups=frozenset(joined | {name.group for name in stored.values}),
         values=stored.values,
         jobs=jobs,
@@ -104,20 +111,23 @@ def _read_etcd(etcd: Etcd, source_key: str) -> Backup:
     )
 
 
-def _collect_jobs(directory: Path) -> dict[JobName, Record]:
+def _collect_job_records(directory: Path) -> dict[JobName, JobHistory]:
     """Return the records that hosts keep in files. A status has all of them that a restore needs."""
-    hosts = ask_status(directory)
+    hosts = fetch_host_views(directory)
     for host in hosts.values():
         if not host.is_current:
-            remark(f"{'left out' if host.tree is None else 'as last reported'}: the jobs of {why_not(host)}")
+            emit_remark(
+                f"{'left out' if host.tree is None else 'as last reported'}: "
+                f"the jobs of {explain_unreachable_host(host)}"
+            )
     jobs = {name: each.job for name, each, floats in list_members(hosts) if each.job is not None and not floats}
     if unknown := [str(name) for name, job in jobs.items() if job.awaits_record]:
         raise OperationError(f"the record of {', '.join(unknown)} cannot be read now; `quaestor status` shows why")
-    return {name: _make_record(job) for name, job in jobs.items()}
+    return {name: _build_job_record(job) for name, job in jobs.items()}
 
 
-def _make_record(job: JobView) -> Record:
-    return Record(
+def _build_job_record(job: JobView) -> JobHistory:
+    return JobHistory(
         runs=job.runs,
         paused="stopped before the backup" if job.paused else "",
         verdict=job.verdict,

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote
 
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.cluster.door import short_address
-from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, Space, SpaceRules
+from quaestor_actors.cluster.control_socket import open_short_address
+from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, DatabaseSpace, SpaceRules
 from quaestor_actors.core.location import UNIX_SCHEME, ClientTls, join_address, split_address
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.operations.queries.peers import ask_shown, folder
+from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.store import EtcdStore
@@ -27,31 +27,31 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Etcd:
-    """An etcd, and its use on this machine."""
+class BackupEtcd:
+    """The way to reach an etcd, and what this machine uses it for."""
 
     name: str
-    """For people."""
+    """The name for messages."""
     spec: StoreSpec
-    """A Unix socket in it is relative to the peers daemon's directory."""
+    """The connection settings. A Unix socket in them is relative to the peers daemon's directory."""
     cluster: str = ""
-    """The cluster whose records it has; empty: it is only that of groups."""
+    """The cluster whose records this etcd has; empty: only groups use it."""
     is_local: bool = False
-    """Whether it is the peers daemon's own for this machine alone."""
+    """Whether this is the peers daemon's own etcd, for this machine alone."""
     groups: frozenset[str] = frozenset()
-    """Those with members, as far as the peers daemon knows."""
-    old_daemon: int = 0
-    """The pid of the peers daemon, if that uses it and knows no restores."""
+    """The groups that have members in this etcd, as far as the peers daemon knows."""
+    old_daemon_pid: int = 0
+    """The pid of the peers daemon, if it uses this etcd and is too old to support restores."""
 
-    def use(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
-        """Connect, and return the result of some work."""
-        return asyncio.run(self._use(work))
+    def run_with_store(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+        """Connect to the etcd, call `work` with the store, and return its result."""
+        return asyncio.run(self._run_with_store(work))
 
-    def read_space(self) -> Space | None:
-        """Return the space of its fullest server; None: none tells it. The quota is 0 if it is not known."""
+    def read_space(self) -> DatabaseSpace | None:
+        """Return the fullest server's disk usage; None: no server reports it. The quota is 0 if it is not known."""
         return asyncio.run(self._read_space())
 
-    async def _use(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+    async def _run_with_store(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
         # The backup of a cluster without etcd needs no gRPC.
         from quaestor_actors.adapters.etcd.store import EtcdStore
 
@@ -65,11 +65,11 @@ class Etcd:
             finally:
                 await store.close()
 
-    async def _read_space(self) -> Space | None:
-        # Likewise.
+    async def _read_space(self) -> DatabaseSpace | None:
+        # This import needs gRPC, too.
         from quaestor_actors.adapters.etcd.space import SpaceReader
 
-        rules = SpaceRules(is_kept=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
+        rules = SpaceRules(is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
         with self._resolve_spec() as spec:
             async with aclosing(SpaceReader([spec], rules, environ=os.environ)) as reader:
                 return await reader.read()
@@ -80,48 +80,48 @@ class Etcd:
         if not host.startswith(UNIX_SCHEME):
             yield self.spec
             return
-        with short_address(folder(), host.removeprefix(UNIX_SCHEME)) as path:
+        with open_short_address(get_daemon_directory(), host.removeprefix(UNIX_SCHEME)) as path:
             yield replace(self.spec, endpoints=((UNIX_SCHEME + quote(os.fsencode(path), safe="/:"), 0),))
 
 
-def find_cluster_etcd(directory: Path, of_daemon: Mapping[str, Etcd]) -> Etcd | None:
+def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -> BackupEtcd | None:
     """Return the etcd of the running cluster with this runtime directory; None: it has none."""
-    found = store_file.read(directory)
+    found = store_file.read_stores(directory)
     if found is None or not found.stores:
         return None
     spec = found.stores[0]
     name = ", ".join(join_address(*each) for each in spec.endpoints)
-    return replace(of_daemon.get(name) or Etcd(name=name, spec=spec), spec=spec, cluster=directory.name)
+    return replace(daemon_etcds.get(name) or BackupEtcd(name=name, spec=spec), spec=spec, cluster=directory.name)
 
 
-def list_daemon_etcds() -> dict[str, Etcd]:
+def list_daemon_etcds() -> dict[str, BackupEtcd]:
     """Return the etcds that this user's peers daemon uses, by name; none if it does not run.
 
     Raises:
         NotRunningError: it does not answer.
         OperationError: it belongs to another user.
     """
-    shown = ask_shown() or {"stores": ()}
+    daemon_status = fetch_daemon_status() or {"stores": ()}
     # Members with different leases have a store each, in the same etcd.
     return {
-        store["etcd"]: Etcd(
+        store["etcd"]: BackupEtcd(
             name=store["etcd"],
-            spec=_find_spec(store),
+            spec=_build_store_spec(store),
             is_local=store["is_own"] and not store["hosts"],
             groups=frozenset(each["group"] for each in store["groups"]),
-            old_daemon=0 if "offset" in store else shown["pid"],
+            old_daemon_pid=0 if "offset" in store else daemon_status["pid"],
         )
-        for store in shown["stores"]
+        for store in daemon_status["stores"]
     }
 
 
-def _find_spec(store: Mapping[str, Any]) -> StoreSpec:
+def _build_store_spec(store: Mapping[str, Any]) -> StoreSpec:
     if store["is_own"]:
         # Only these etcds need the daemon's modules.
         from quaestor_actors.peers import own_etcd, stores
 
         here = [split_address(each["address"]) for each in store["hosts"] if each["is_here"]]
-        return stores.spec_of_hosts(here[0]) if here else own_etcd.SPEC
+        return stores.build_shared_etcd_spec(here[0]) if here else own_etcd.OWN_ETCD_SPEC
     tls = store["tls"] or {}
     return StoreSpec(
         endpoints=tuple(map(split_address, store["endpoints"])),

@@ -8,30 +8,30 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.records.event_log import ClusterEvents, chosen
+from quaestor_actors.adapters.records.event_log import ClusterEvents, filter_events
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.hosts.near_names import listed, nearest
-from quaestor_actors.core.hosts.selector import EVERY, expanded
+from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
+from quaestor_actors.core.hosts.selector import ALL_SELECTORS, expand_selectors
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.group_events import GroupEvents
 from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.records import HOSTS_POLL_S, POLL_S
+from quaestor_actors.operations.queries.records import HOSTS_POLL_INTERVAL_S, POLL_INTERVAL_S
 from quaestor_actors.operations.views.events import HostEvent
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply
 
-LATENESS_S = 5.0
-"""Another host may record an event so long after its time, and the reader still gets it."""
-EVENTS = 50
-"""So many of the newest, if somebody names neither a number nor a period."""
-_OF_NO_AGENT = frozenset({"cluster", "hosts"})
-"""The files of events that the root and the hosts write."""
+MAX_EVENT_DELAY_S = 5.0
+"""The seconds by which another host may record an event late, so that the reader still gets it."""
+DEFAULT_EVENT_COUNT = 50
+"""The number of newest events to show if the user gives neither a number nor a period."""
+_NON_AGENT_FILE_STEMS = frozenset({"cluster", "hosts"})
+"""The names of the event files that the root and the hosts write."""
 
 
-class EventsOfHosts:
-    """The events of all hosts: those of this host from its files, those of others by asking.
+class ClusterEventReader:
+    """Reads the events of all hosts: those of this host from its files, those of others by request.
 
     All times are by the clock of this host.
     """
@@ -41,101 +41,111 @@ class EventsOfHosts:
 
         Args:
             logs: the cluster's log directory on this host; None: only groups have events.
-            records: of the other hosts.
+            records: the access to the other hosts' records.
             selectors: members, agents, actors or groups, with or without a host; none: all.
         """
-        self._logs = logs
-        self._rings = None if logs is None else ClusterEvents(logs)
-        self._groups = GroupEvents()
+        self._log_directory = logs
+        self._cluster_events = None if logs is None else ClusterEvents(logs)
+        self._group_events = GroupEvents()
         self._records = records
-        self._agents = [] if logs is None else agents_with_events(logs)
-        self._selectors = {host: self._named(names) for host, names in records.by_host(selectors).items()}
+        self._agents = [] if logs is None else list_agents_with_events(logs)
+        self._selectors_by_host = {
+            host: self._normalize_selectors(names) for host, names in records.group_selectors_by_host(selectors).items()
+        }
         self._answered_at: dict[str, float] = {}
         """The time of the last request that each host has answered, in monotonic seconds."""
-        self._latest: dict[HostEvent, None] = {}
+        self._recent_remote_events: dict[HostEvent, None] = {}
         """Events that other hosts may send again: each request covers a part of the one before."""
-        self.notes: tuple[str, ...] = ()
-        self.poll_s = HOSTS_POLL_S if records.has_others else POLL_S
-        self.has_others = records.has_others
+        self.warnings: tuple[str, ...] = ()
+        self.poll_interval_s = HOSTS_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
+        self.has_other_hosts = records.has_other_hosts
 
-    def newest(self, period: Period, count: int | None) -> list[HostEvent]:
+    def read_newest(self, period: Period, count: int | None) -> list[HostEvent]:
         """Return the newest events of a period, the oldest of them first.
 
         Args:
-            period: of the events.
+            period: the time range of the events.
             count: their greatest number; None: all of this host, and as many as each other host sends.
 
         Raises:
             NotRunningError: this host's root has ended, or does not answer.
         """
         since, until = period.since or 0.0, period.until
-        answers = self._records.ask_events(self._selectors, dict.fromkeys(self._selectors, since), count, until=until)
-        self._records.report_silent(self._selectors, answers)
-        self._answered_at = dict.fromkeys(self._selectors, time.monotonic())
-        notes = [f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut]
+        answers = self._records.fetch_events(
+            self._selectors_by_host, dict.fromkeys(self._selectors_by_host, since), count, until=until
+        )
+        self._records.report_silent_hosts(self._selectors_by_host, answers)
+        self._answered_at = dict.fromkeys(self._selectors_by_host, time.monotonic())
+        warnings = [f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut]
         # A host of an earlier version does not know the end of the period.
-        others = [one for one in _events_in(answers) if period.has(one.event.at)]
-        self._latest = dict.fromkeys(others)
-        found = _in_order([*self._own(since=since, until=until, count=count), *others])
-        self.notes = (*notes, *(() if found else self._near_names()))
+        others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
+        self._recent_remote_events = dict.fromkeys(others)
+        found = _sort_by_time([*self._read_local(since=since, until=until, count=count), *others])
+        self.warnings = (*warnings, *(() if found else self._suggest_names()))
         return found if count is None else found[max(0, len(found) - count) :]
 
-    def _named(self, selectors: Sequence[str]) -> tuple[str, ...]:
+    def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:
         """Return the selectors, also in the spelling of the agents; `all` and `*` mean everything, like none."""
-        if any(each.lower() in EVERY and each not in self._agents for each in selectors):
+        if any(each.lower() in ALL_SELECTORS and each not in self._agents for each in selectors):
             return ()
         # A group of services may have the name as it was typed.
-        return tuple(dict.fromkeys((*selectors, *expanded(selectors, self._agents))))
+        return tuple(dict.fromkeys((*selectors, *expand_selectors(selectors, self._agents))))
 
-    def _near_names(self) -> Iterator[str]:
-        """Yield what somebody may have meant by a name of which there is no event."""
-        for name in dict.fromkeys(name.partition("/")[0] for names in self._selectors.values() for name in names):
+    def _suggest_names(self) -> Iterator[str]:
+        """Yield a suggestion for each selected name that has no events."""
+        for name in dict.fromkeys(
+            name.partition("/")[0] for names in self._selectors_by_host.values() for name in names
+        ):
             if self._agents and name not in self._agents:
-                near = nearest(name, self._agents)
+                near = find_nearest_name(name, self._agents)
                 meant = "" if near is None else f"did you mean {near}? "
-                yield f"nothing is known of {name!r}: {meant}the agents are {listed(self._agents)}"
+                yield f"nothing is known of {name!r}: {meant}the agents are {format_name_list(self._agents)}"
 
-    def paths(self) -> list[Path]:
-        """Return the files of this host that change when there are new events, and the folder where more may appear."""
-        rings = () if self._logs is None else (self._logs, *self._logs.glob("*.events"))
-        return [*rings, self._groups.path]
+    def list_watched_paths(self) -> list[Path]:
+        """Return the files of this host that new events change, and the directory where more may appear."""
+        rings = () if self._log_directory is None else (self._log_directory, *self._log_directory.glob("*.events"))
+        return [*rings, self._group_events.path]
 
-    def selects(self, one: HostEvent) -> bool:
+    def is_selected(self, host_event: HostEvent) -> bool:
         """Return whether an event is about one of the selected members, agents, actors or groups."""
-        selectors = self._selectors.get(one.host)
-        return selectors is not None and bool(chosen([one.event], selectors))
+        selectors = self._selectors_by_host.get(host_event.host)
+        return selectors is not None and bool(filter_events([host_event.event], selectors))
 
-    def complete_until(self) -> dict[str, float]:
+    def compute_complete_until(self) -> dict[str, float]:
         """Return the time for each host before which all events were returned, in seconds since the epoch."""
         ago = time.monotonic() - time.time()
-        return {host: at - ago - LATENESS_S for host, at in self._answered_at.items()}
+        return {host: at - ago - MAX_EVENT_DELAY_S for host, at in self._answered_at.items()}
 
-    def added(self) -> list[HostEvent]:
+    def read_new(self) -> list[HostEvent]:
         """Return the events that were not returned yet, the oldest first."""
-        return _in_order([*self.added_here(), *self.added_elsewhere()])
+        return _sort_by_time([*self.read_new_local(), *self.fetch_new_remote()])
 
-    def added_here(self, changed: Collection[Path] = ()) -> list[HostEvent]:
-        """Return those of this host.
+    def read_new_local(self, changed: Collection[Path] = ()) -> list[HostEvent]:
+        """Return the new events of this host.
 
         Args:
-            changed: of `paths`, those that have changed since the last call; none: this is not known.
+            changed: of `list_watched_paths`, those that have changed since the last call; none: this is not known.
         """
-        self._answered_at[self._records.own] = time.monotonic()
-        return self._own(among=() if self._logs in changed else changed)
+        self._answered_at[self._records.own_host] = time.monotonic()
+        return self._read_local(among=() if self._log_directory in changed else changed)
 
-    def added_elsewhere(self) -> list[HostEvent]:
-        """Ask the other hosts for theirs."""
-        since, asked_at = self.complete_until(), time.monotonic()
+    def fetch_new_remote(self) -> list[HostEvent]:
+        """Ask the other hosts for their new events."""
+        since, asked_at = self.compute_complete_until(), time.monotonic()
         answers: dict[str, EventsReply] = {}
-        # The cluster replaces its actors while members go on.
+        # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            answers = self._records.ask_events(self._selectors, since)
+            answers = self._records.fetch_events(self._selectors_by_host, since)
         self._answered_at |= dict.fromkeys(answers, asked_at)
-        others = [one for one in _events_in(answers) if one not in self._latest]
-        self._latest = {one: None for one in (*self._latest, *others) if one.event.at >= since[one.host]}
-        return _in_order(others)
+        others = [host_event for host_event in _extract_events(answers) if host_event not in self._recent_remote_events]
+        self._recent_remote_events = {
+            host_event: None
+            for host_event in (*self._recent_remote_events, *others)
+            if host_event.event.at >= since[host_event.host]
+        }
+        return _sort_by_time(others)
 
-    def _own(
+    def _read_local(
         self,
         *,
         since: float = 0.0,
@@ -143,26 +153,28 @@ class EventsOfHosts:
         count: int | None = None,
         among: Collection[Path] = (),
     ) -> list[HostEvent]:
-        own = self._records.own
-        if own not in self._selectors:
+        own = self._records.own_host
+        if own not in self._selectors_by_host:
             return []
-        selectors, found = self._selectors[own], list[Event]()
-        rings = [path for path in among if path != self._groups.path]
-        if self._rings is not None and (rings or not among):
-            found += self._rings.added(selectors, since=since, until=until, count=count, among=rings)
-        if self._groups.path in among or not among:
-            found += self._groups.added(selectors, since=since, until=until, count=count)
+        selectors, found = self._selectors_by_host[own], list[Event]()
+        rings = [path for path in among if path != self._group_events.path]
+        if self._cluster_events is not None and (rings or not among):
+            found += self._cluster_events.read_new_events(
+                selectors, since=since, until=until, count=count, changed_rings=rings
+            )
+        if self._group_events.path in among or not among:
+            found += self._group_events.read_new(selectors, since=since, until=until, count=count)
         return [HostEvent(host=own, event=event) for event in found]
 
 
-def agents_with_events(logs: Path) -> list[str]:
+def list_agents_with_events(logs: Path) -> list[str]:
     """Return the agents that have ever recorded an event in a log directory."""
-    return sorted(each.stem for each in logs.glob("*.events") if each.stem not in _OF_NO_AGENT)
+    return sorted(each.stem for each in logs.glob("*.events") if each.stem not in _NON_AGENT_FILE_STEMS)
 
 
-def _events_in(answers: Mapping[str, EventsReply]) -> list[HostEvent]:
+def _extract_events(answers: Mapping[str, EventsReply]) -> list[HostEvent]:
     return [HostEvent(host=host, event=event) for host, reply in answers.items() for event in reply.events]
 
 
-def _in_order(found: Iterable[HostEvent]) -> list[HostEvent]:
-    return sorted(found, key=lambda one: one.event.at)
+def _sort_by_time(found: Iterable[HostEvent]) -> list[HostEvent]:
+    return sorted(found, key=lambda host_event: host_event.event.at)

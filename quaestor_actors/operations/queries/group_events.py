@@ -6,27 +6,27 @@ from collections.abc import Sequence
 from itertools import islice
 from pathlib import Path
 
-from quaestor_actors.adapters.records.event_log import EventFollower, chosen, parsed
+from quaestor_actors.adapters.records.event_log import EventFollower, filter_events, parse_event
 from quaestor_actors.core.event import Event
-from quaestor_actors.operations.queries.peers import folder
+from quaestor_actors.operations.queries.peers import get_daemon_directory
 
-EVENTS_NAME = "events.jsonl"
+EVENTS_FILE_NAME = "events.jsonl"
 
 
 class GroupEvents:
-    """Follows these events, as `ClusterEvents` does those of a cluster."""
+    """Follows the events of groups, as `ClusterEvents` does those of a cluster."""
 
     def __init__(self) -> None:
         """Begin with the oldest event."""
-        self.path = Path(folder()) / EVENTS_NAME
-        self._ring = EventFollower(self.path)
+        self.path = Path(get_daemon_directory()) / EVENTS_FILE_NAME
+        self._follower = EventFollower(self.path)
 
     @property
     def exists(self) -> bool:
-        """Whether there are any: a service here has joined a group once."""
+        """Whether the event file exists: a service here has once joined a group."""
         return self.path.exists()
 
-    def added(
+    def read_new(
         self,
         selectors: Sequence[str] = (),
         *,
@@ -35,6 +35,10 @@ class GroupEvents:
         count: int | None = None,
     ) -> list[Event]:
         """Return the events that were added since the last call, see `ClusterEvents.added`."""
-        newest = (event for line in reversed(self._ring.added_lines()) if (event := parsed(line)) is not None)
-        found = islice((event for event in newest if chosen([event], selectors, since=since, until=until)), count)
+        newest = (
+            event for line in reversed(self._follower.read_new_lines()) if (event := parse_event(line)) is not None
+        )
+        found = islice(
+            (event for event in newest if filter_events([event], selectors, since=since, until=until)), count
+        )
         return list(found)[::-1]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import grpc
 
-from quaestor_actors.operations.queries.server_access import Access
-from quaestor_actors.operations.views.text import printable
+from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.views.text import escape_unprintable
 
-_LONGEST = 200
+_MAX_MESSAGE_CHARS = 200
 
-_KNOWN = {
+_EXPLANATIONS_BY_SUBSTRING = {
     "Hostname Verification": "its certificate is for another name; give that name with --server-name",
     "Peer name": "its certificate is for another name; give that name with --server-name",
     "CERTIFICATE_VERIFY_FAILED": "its certificate is not trusted; name its CA certificate with --ca-certificate",
@@ -21,11 +21,11 @@ _KNOWN = {
 """Cause and remedy for a piece of gRPC's text; the first piece that fits counts."""
 
 
-def failure(error: grpc.RpcError, *, address: str, access: Access, service: str) -> str:
-    """Return the cause and the remedy.
+def explain_rpc_error(error: grpc.RpcError, *, address: str, access: ConnectionOptions, service: str) -> str:
+    """Return the cause of a failed call, and the remedy.
 
     Args:
-        error: the end of the call.
+        error: the error of the call.
         address: the address of the server.
         access: the options of the connection.
         service: full name of the gRPC service.
@@ -40,23 +40,23 @@ def failure(error: grpc.RpcError, *, address: str, access: Access, service: str)
         case grpc.StatusCode.UNIMPLEMENTED:
             return f"the server at {address} does not implement {service}: is it the right address?"
         case grpc.StatusCode.UNAVAILABLE:
-            return f"no connection to {address}: {_cause_and_remedy(details, access)}"
+            return f"no connection to {address}: {_explain_connection_error(details, access)}"
         case _:
-            return f"the server at {address} answers with {code.name}: {brief(details)}"
+            return f"the server at {address} answers with {code.name}: {shorten_message(details)}"
 
 
-def brief(details: str) -> str:
+def shorten_message(details: str) -> str:
     """Return the message of a server as one short printable line."""
-    text = printable(" ".join(details.split())) or "no reason given"
-    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]}..."
+    text = escape_unprintable(" ".join(details.split())) or "no reason given"
+    return text if len(text) <= _MAX_MESSAGE_CHARS else f"{text[:_MAX_MESSAGE_CHARS]}..."
 
 
-def _cause_and_remedy(details: str, access: Access) -> str:
-    for sign, known in _KNOWN.items():
+def _explain_connection_error(details: str, access: ConnectionOptions) -> str:
+    for sign, known in _EXPLANATIONS_BY_SUBSTRING.items():
         if sign in details:
             return known
     # gRPC's text is a chain of causes; people can act on the last one.
-    cause = brief(details.rsplit(": ", maxsplit=1)[-1]).rstrip(".")
+    cause = shorten_message(details.rsplit(": ", maxsplit=1)[-1]).rstrip(".")
     if not access.use_tls:
         return f"{cause}; if it speaks TLS, add --tls"
     if access.client_certificate is None:

@@ -4,67 +4,72 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quaestor_actors.adapters.records.history import NAME, History
-from quaestor_actors.core.changes.history import Entry, Past
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.records import log_directory_of
-from quaestor_actors.util.directory_names import links_in
+from quaestor_actors.operations.queries.records import find_log_directory
+from quaestor_actors.util.directory_names import read_symlinks
 
 
-def history_of(name: str | None) -> tuple[Path, Past]:
+def load_cluster_history(name: str | None) -> tuple[Path, ConfigurationHistory]:
     """Return the log directory of a cluster, and its history.
 
     Args:
-        name: of the cluster; None: the only one that runs, else the one that ran last.
+        name: the cluster's name; None: the only one that runs, else the one that ran last.
 
     Raises:
         NotRunningError: no such cluster has run here.
         OperationError: several clusters run, or only another user can read the history.
     """
-    directory = log_directory_of(name)
-    return directory, history_in(directory)
+    directory = find_log_directory(name)
+    return directory, read_history(directory)
 
 
-def history_in(logs: Path) -> Past:
+def read_history(logs: Path) -> ConfigurationHistory:
     """Return the history of the cluster with this log directory."""
-    return History(logs / NAME).read()
+    return HistoryStore(logs / HISTORY_DIRECTORY_NAME).read()
 
 
-def entry_of(past: Past, number: int) -> Entry:
-    """Return the entry of a number.
+def require_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:
+    """Return the history entry with this number.
 
     Raises:
         ConflictError: there is none.
     """
-    found = past.entry(number)
+    found = history.find_entry(number)
     if found is None:
         kept = (
-            f"there are {past.entries[0].number} to {past.entries[-1].number}" if past.entries else "there is none yet"
+            f"there are {history.entries[0].number} to {history.entries[-1].number}"
+            if history.entries
+            else "there is none yet"
         )
         raise ConflictError(f"the history has no configuration {number}; {kept}")
     return found
 
 
-def entry_before(past: Past) -> Entry:
+def require_previous_good_entry(history: ConfigurationHistory) -> HistoryEntry:
     """Return the last good entry before the one in force.
 
     Raises:
         ConflictError: there is none.
     """
-    if past.good_before is None:
+    if history.previous_good is None:
         raise ConflictError("there is no good configuration before the current one; `quaestor history` lists them all")
-    return past.good_before
+    return history.previous_good
 
 
-def changed_since(configuration: Configuration) -> tuple[str, ...]:
-    """Return the files, and the links in their folder's path, that are others now. Comments and spaces do not count."""
-    links = links_in(Path(configuration.folder))
+def list_changed_files(configuration: Configuration) -> tuple[str, ...]:
+    """Return the changed files, and changed links in their directory's path. Comments and spaces do not count."""
+    links = read_symlinks(Path(configuration.folder))
     changed = [link for link, target in configuration.links.items() if links.get(link) != target]
-    return (*changed, *(name for name, content in configuration.files.items() if not _has(Path(name), content)))
+    return (
+        *changed,
+        *(name for name, content in configuration.files.items() if not _has_same_values(Path(name), content)),
+    )
 
 
-def _has(file: Path, content: bytes) -> bool:
+def _has_same_values(file: Path, content: bytes) -> bool:
     """Return whether a file has the same values as this content."""
     try:
         if file.is_file() and file.read_bytes() == content:
@@ -72,10 +77,13 @@ def _has(file: Path, content: bytes) -> bool:
     except OSError:
         return False
     # A second is long for a command, so only changed files need this.
-    from quaestor_actors.config.digest import digest_of
-    from quaestor_actors.config.yaml.document import document_of, read_document
-    from quaestor_actors.config.yaml.report import Report
+    from quaestor_actors.config.digest import compute_config_digest
+    from quaestor_actors.config.yaml.document import parse_document, read_document
+    from quaestor_actors.config.yaml.report import ConfigReport
 
-    documents = (read_document(file, Report(file=str(file))), document_of(content, Report(file=str(file))))
-    now, then = (None if each is None else digest_of([each]) for each in documents)
+    documents = (
+        read_document(file, ConfigReport(file=str(file))),
+        parse_document(content, ConfigReport(file=str(file))),
+    )
+    now, then = (None if each is None else compute_config_digest([each]) for each in documents)
     return now == then

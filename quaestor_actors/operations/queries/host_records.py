@@ -1,11 +1,11 @@
-"""The records of a cluster on one machine; a cluster on several hosts has `SeveralHostRecords`."""
+"""The records of a cluster on one machine; a cluster on several hosts has `MultiHostRecords`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from quaestor_actors.operations.periods import ALWAYS, Period
+from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply, OutputReply
@@ -13,23 +13,23 @@ if TYPE_CHECKING:
 
 
 class HostRecords:
-    """The hosts that have records of a cluster: this host alone. `SeveralHostRecords` is for several hosts."""
+    """The access to other hosts' events and output, for a cluster that has none. See `MultiHostRecords`."""
 
-    own = ""
+    own_host = ""
     """The name of this host; empty where it is the only one."""
-    names: tuple[str, ...] = (own,)
+    host_names: tuple[str, ...] = (own_host,)
     """The names of all hosts, in the order of the configuration."""
-    has_others = False
+    has_other_hosts = False
 
-    def by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
         """Return the selectors for each host, without its name. Without selectors every host is meant.
 
         Raises:
-            ConflictError: a selector names a host that there is not.
+            ConflictError: a selector names a host that does not exist.
         """
-        return {self.own: tuple(selectors)}
+        return {self.own_host: tuple(selectors)}
 
-    def ask_events(
+    def fetch_events(
         self,
         selectors: Mapping[str, tuple[str, ...]],  # noqa: ARG002 - there is no other host
         since: Mapping[str, float],  # noqa: ARG002 - likewise
@@ -50,12 +50,12 @@ class HostRecords:
         """
         return {}
 
-    def ask_output(
+    def fetch_output(
         self,
         selectors: Mapping[str, tuple[str, ...]],  # noqa: ARG002 - there is no other host
         *,
         count: int | None = None,  # noqa: ARG002 - likewise
-        period: Period = ALWAYS,  # noqa: ARG002 - likewise
+        period: Period = UNLIMITED_PERIOD,  # noqa: ARG002 - likewise
         positions: Mapping[str, Mapping[str, OutputPosition]] | None = None,  # noqa: ARG002 - likewise
     ) -> dict[str, OutputReply]:
         """Return the last lines that members on other hosts have written, by host.
@@ -63,7 +63,7 @@ class HostRecords:
         Args:
             selectors: by host; others are not asked.
             count: the greatest number of lines of each member; None: as many as its host sends.
-            period: of which the lines are. A host of an earlier version sends its last lines, without times.
+            period: the time range of the lines. A host of an earlier version sends its last lines, without times.
             positions: by host and member; of these members only the lines after the position.
 
         Raises:
@@ -71,5 +71,5 @@ class HostRecords:
         """
         return {}
 
-    def report_silent(self, asked: Iterable[str], answers: Iterable[str]) -> None:
-        """Name, beside the data, the other hosts that did not answer."""
+    def report_silent_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
+        """Emit a remark for the other hosts that did not answer."""

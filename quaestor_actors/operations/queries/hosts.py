@@ -18,49 +18,49 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import SystemRecord
-from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.actor_system import Connection, attach
+from quaestor_actors.transport.actor_system import ActorSystemConnection, attach
 from quaestor_actors.transport.running_clusters import (
-    cookie_of,
     find_own_cluster,
+    format_launch_command,
     is_alive,
-    launch_command,
-    record_of,
+    load_cluster_cookie,
+    require_system_record,
 )
 
 THIS_HOST = ""
 """The only host of a cluster on one machine; among several hosts the one on which the command runs."""
 
 ANSWER_TIMEOUT_S = 3.0
-REPLACEMENT_S = 3.0
+REPLACEMENT_TIMEOUT_S = 3.0
 """How long a command waits for the successor of the actor that knows the other hosts."""
-POLL_S = 0.1
-LOOK_S = 0.25
-"""How often a command that waits for a reply looks whether the actors have ended."""
+POLL_INTERVAL_S = 0.1
+LIVENESS_CHECK_INTERVAL_S = 0.25
+"""The seconds between two checks whether the actors have exited, while a command waits for a reply."""
 
 Reply = TypeVar("Reply")
 
-Way = Callable[[Any, float], Any]
-"""Sends a request to the root, and returns the reply; None: there was none within so many seconds."""
+RootSender = Callable[[Any, float], Any]
+"""A function that sends a request to the root and returns the reply, or None after the given seconds."""
 
-_way: list[Way] = []
-"""The one that this process has, if it is an actor of the cluster; else it opens an endpoint for each request."""
+_root_sender: list[RootSender] = []
+"""The sender of this process, if it is an actor of the cluster. Otherwise each request opens an endpoint."""
 
 
-def ask_through(way: Way) -> None:
+def set_root_sender(sender: RootSender) -> None:
     """Send all further requests of this process through an actor of the cluster."""
-    _way[:] = [way]
+    _root_sender[:] = [sender]
 
 
-def running_cluster(name: str | None) -> Path:
+def find_running_cluster(name: str | None) -> Path:
     """Return the runtime directory of a running cluster of this user.
 
     Args:
-        name: of the cluster; None: the only one that runs.
+        name: the cluster's name; None: the only one that runs.
 
     Raises:
         NotRunningError: no cluster runs, or not the named one.
@@ -69,25 +69,27 @@ def running_cluster(name: str | None) -> Path:
     return find_own_cluster(os.environ, name)
 
 
-def own_host(directory: Path) -> str:
+def read_own_host_name(directory: Path) -> str:
     """Return the name of this host in a running cluster; empty on one machine.
 
     Raises:
-        NotRunningError: the cluster has ended.
+        NotRunningError: the cluster has stopped.
     """
-    return record_of(directory).host
+    return require_system_record(directory).host
 
 
 @contextlib.contextmanager
-def connected(directory: Path) -> Iterator[tuple[Connection, SystemRecord]]:
+def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection, SystemRecord]]:
     """Open this process's own endpoint of a running cluster, and yield it with the record that names the root.
 
     Raises:
-        NotRunningError: the cluster has ended.
+        NotRunningError: the cluster has stopped.
     """
-    record = record_of(directory)
-    settings.configure(cookie=cookie_of(directory, record), interface=settings.Interface(address=record.address))
-    connection = Connection(attach(record.admin_port))
+    record = require_system_record(directory)
+    settings.configure(
+        cookie=load_cluster_cookie(directory, record), interface=settings.Interface(address=record.address)
+    )
+    connection = ActorSystemConnection(attach(record.admin_port))
     try:
         yield connection, record
     finally:
@@ -102,43 +104,43 @@ def ask_root(
     Args:
         directory: the cluster's runtime directory.
         request: makes the request for a given id.
-        reply_type: of the reply, which has the same id.
+        reply_type: the class of the reply, which has the same id.
         timeout_s: how long the command waits for the reply.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
     """
     # As good as a UUID, and saves an import.
     request_id = os.urandom(16).hex()
-    if _way:
-        reply = _way[0](request(request_id), timeout_s)
+    if _root_sender:
+        reply = _root_sender[0](request(request_id), timeout_s)
         if isinstance(reply, reply_type):
             return reply
-        raise _silent(directory, timeout_s)
+        raise _build_no_answer_error(directory, timeout_s)
     deadline = time.monotonic() + timeout_s
-    with connected(directory) as (connection, record):
-        connection.send(connection.address_of(record.root_address), request(request_id))
+    with connect_to_cluster(directory) as (connection, record):
+        connection.send(connection.parse_address(record.root_address), request(request_id))
         while (left_s := deadline - time.monotonic()) > 0:
-            reply = connection.receive(min(left_s, LOOK_S))
+            reply = connection.receive(min(left_s, LIVENESS_CHECK_INTERVAL_S))
             if isinstance(reply, reply_type) and getattr(reply, "request_id", "") == request_id:
                 return reply
-            if reply is None and (record_of(directory) != record or not is_alive(directory)):
+            if reply is None and (require_system_record(directory) != record or not is_alive(directory)):
                 raise NotRunningError(
                     f"the actors of {directory.name!r} have ended meanwhile, or were replaced; try again"
                 )
-    raise _silent(directory, timeout_s)
+    raise _build_no_answer_error(directory, timeout_s)
 
 
-def _silent(directory: Path, timeout_s: float) -> NotRunningError:
+def _build_no_answer_error(directory: Path, timeout_s: float) -> NotRunningError:
     return NotRunningError(
         f"the cluster {directory.name!r} does not answer within {timeout_s:g} s; its log is in "
-        f"{runtime_directory.logs_of(os.environ, directory)}"
+        f"{runtime_directory.find_log_directory(os.environ, directory)}"
     )
 
 
 def ask_hosts(
     directory: Path,
-    asks: Crossing | Mapping[str, Any],
+    requests: WireMessage | Mapping[str, Any],
     *,
     timeout_s: float = ANSWER_TIMEOUT_S,
     others_timeout_s: float | None = None,
@@ -147,8 +149,8 @@ def ask_hosts(
 
     Args:
         directory: the cluster's runtime directory.
-        asks: one request for all hosts; or requests by host, where `THIS_HOST` must be alone. This function sets the id
-            of each request.
+        requests: one request for all hosts; or requests by host, where `THIS_HOST` must be alone. This function sets
+            the id of each request.
         timeout_s: how long the command waits for this host, if it sends the request itself.
         others_timeout_s: how long it waits for several hosts; None: a second.
 
@@ -159,33 +161,35 @@ def ask_hosts(
     Raises:
         NotRunningError: this host's root has ended or does not answer, or does not know the others at the moment.
     """
-    may_concern_others = isinstance(asks, Crossing) or THIS_HOST not in asks
-    if may_concern_others and own_host(directory):
-        return _ask_through_root(directory, asks, others_timeout_s)
-    return _ask_this_host(directory, [asks] if isinstance(asks, Crossing) else list(asks.values()), timeout_s)
+    may_concern_others = isinstance(requests, WireMessage) or THIS_HOST not in requests
+    if may_concern_others and read_own_host_name(directory):
+        return _ask_through_root(directory, requests, others_timeout_s)
+    return _ask_this_host(
+        directory, [requests] if isinstance(requests, WireMessage) else list(requests.values()), timeout_s
+    )
 
 
 def _ask_this_host(
     directory: Path, requests: list[Any], timeout_s: float
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
     """Send requests to the root of this host, and return the answers as those of a single host."""
-    host, answers = _this_host(None), {}
+    host, answers = _build_local_host_view(None), {}
     for request in requests:
         reply = _ask_own_root(directory, request, timeout_s)
         if isinstance(reply, StatusReply):
-            host = _this_host(reply.tree)
+            host = _build_local_host_view(reply.tree)
         else:
             answers[THIS_HOST] = reply
     return {THIS_HOST: host}, answers
 
 
-def _ask_own_root(directory: Path, request: Any, timeout_s: float) -> Crossing:
+def _ask_own_root(directory: Path, request: Any, timeout_s: float) -> WireMessage:
     return ask_root(
-        directory, lambda request_id: replace(request, request_id=request_id), Crossing, timeout_s=timeout_s
+        directory, lambda request_id: replace(request, request_id=request_id), WireMessage, timeout_s=timeout_s
     )
 
 
-def _this_host(tree: TreeView | None) -> HostView:
+def _build_local_host_view(tree: TreeView | None) -> HostView:
     now = time.time()
     return HostView(
         name=THIS_HOST, address="", state="here", since=now, reason="", tree=tree, tree_at=now, is_current=True
@@ -193,20 +197,20 @@ def _this_host(tree: TreeView | None) -> HostView:
 
 
 def _ask_through_root(
-    directory: Path, asks: Crossing | Mapping[str, Any], patience_s: float | None
+    directory: Path, requests: WireMessage | Mapping[str, Any], hosts_timeout_s: float | None
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
     """Have the root of this host send the requests, and collect the answers."""
     # A cluster on one machine does not need this.
-    from quaestor_actors.actors.messages.hosts import EVERY_HOST, PATIENCE_S, HostsReply, HostsRequest
+    from quaestor_actors.actors.messages.hosts import EVERY_HOST, HOST_TIMEOUT_S, HostsReply, HostsRequest
 
-    patience_s = PATIENCE_S if patience_s is None else patience_s
-    timeout_s = patience_s + ANSWER_TIMEOUT_S - PATIENCE_S
-    wanted = tuple(({EVERY_HOST: asks} if isinstance(asks, Crossing) else asks).items())
-    give_up_at = time.monotonic() + REPLACEMENT_S
+    hosts_timeout_s = HOST_TIMEOUT_S if hosts_timeout_s is None else hosts_timeout_s
+    timeout_s = hosts_timeout_s + ANSWER_TIMEOUT_S - HOST_TIMEOUT_S
+    wanted = tuple(({EVERY_HOST: requests} if isinstance(requests, WireMessage) else requests).items())
+    give_up_at = time.monotonic() + REPLACEMENT_TIMEOUT_S
     while True:
         reply = ask_root(
             directory,
-            lambda request_id: HostsRequest(request_id=request_id, asks=wanted, patience_s=patience_s),
+            lambda request_id: HostsRequest(request_id=request_id, asks=wanted, patience_s=hosts_timeout_s),
             HostsReply,
             timeout_s=timeout_s,
         )
@@ -217,102 +221,102 @@ def _ask_through_root(
                 f"the cluster {directory.name!r} does not know its other hosts at the moment, as the actor for them is "
                 "being replaced; try again"
             )
-        time.sleep(POLL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
-def ask_status(directory: Path) -> dict[str, HostView]:
-    """Return all hosts of a cluster by name, each with its present tree, or with its last one if it does not answer.
+def fetch_host_views(directory: Path) -> dict[str, HostView]:
+    """Return all hosts of a cluster by name, each with its current tree, or with its last one if it does not answer.
 
     Raises:
         NotRunningError: this host's root has ended, or does not answer.
     """
     hosts, _ = ask_hosts(directory, StatusRequest(request_id=""))
-    if hosts[own_host(directory)].tree is None:
+    if hosts[read_own_host_name(directory)].tree is None:
         raise NotRunningError(f"the cluster {directory.name!r} does not answer on this host")
     return hosts
 
 
-def fetch_status(name: str | None) -> ClusterStatus:
+def fetch_status_by_name(name: str | None) -> ClusterStatus:
     """Return the status of a running cluster, on all its hosts.
 
     Raises:
         NotRunningError: no such cluster runs, or it does not answer.
     """
-    return fetch_status_in(running_cluster(name))
+    return fetch_cluster_status(find_running_cluster(name))
 
 
-def fetch_status_in(directory: Path) -> ClusterStatus:
+def fetch_cluster_status(directory: Path) -> ClusterStatus:
     """Return the status of the running cluster with this runtime directory, on all its hosts.
 
     If the root does not know the other hosts at the moment, the command reports that, and gets the status of this host.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
     """
-    give_up_at = time.monotonic() + REPLACEMENT_S
+    give_up_at = time.monotonic() + REPLACEMENT_TIMEOUT_S
     while True:
         try:
-            return fetch_every_host(directory)
+            return fetch_status_of_all_hosts(directory)
         except NotRunningError as error:
             # A launcher replaces actors that have ended within about a second.
-            if time.monotonic() >= give_up_at or runtime_directory.launcher_of(directory) is None:
-                status = without_others(directory, error)
-                remark(f"this host alone answers, without the others ({error})")
+            if time.monotonic() >= give_up_at or runtime_directory.find_launcher_pid(directory) is None:
+                status = fall_back_to_local_status(directory, error)
+                emit_remark(f"this host alone answers, without the others ({error})")
                 return status
-        time.sleep(POLL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
-def without_others(directory: Path, error: NotRunningError) -> ClusterStatus:
+def fall_back_to_local_status(directory: Path, error: NotRunningError) -> ClusterStatus:
     """Return the status of this host after an error in asking every host; if there are no others, raise the error."""
-    if not own_host(directory):
+    if not read_own_host_name(directory):
         raise error
-    return fetch_here_in(directory)
+    return fetch_local_status(directory)
 
 
-def fetch_every_host(directory: Path) -> ClusterStatus:
+def fetch_status_of_all_hosts(directory: Path) -> ClusterStatus:
     """Return the status of a cluster, on all its hosts.
 
     Raises:
         NotRunningError: this host's root has ended or does not answer, or does not know the others at the moment.
     """
-    return _status(directory, ask_status(directory), own_host(directory))
+    return _build_cluster_status(directory, fetch_host_views(directory), read_own_host_name(directory))
 
 
-def fetch_here(name: str | None) -> ClusterStatus:
+def fetch_local_status_by_name(name: str | None) -> ClusterStatus:
     """Return the status of a running cluster on this host, whether there are others or not.
 
     Raises:
         NotRunningError: no such cluster runs, or it does not answer.
     """
-    return fetch_here_in(running_cluster(name))
+    return fetch_local_status(find_running_cluster(name))
 
 
-def fetch_here_in(directory: Path) -> ClusterStatus:
-    """Return the status of the cluster with this runtime directory on this host; see `fetch_here`."""
+def fetch_local_status(directory: Path) -> ClusterStatus:
+    """Return the status of the cluster with this runtime directory on this host; see `fetch_local_status_by_name`."""
     hosts, _ = ask_hosts(directory, {THIS_HOST: StatusRequest(request_id="")})
-    return _status(directory, hosts, THIS_HOST)
+    return _build_cluster_status(directory, hosts, THIS_HOST)
 
 
-def _status(directory: Path, hosts: Mapping[str, HostView], own: str) -> ClusterStatus:
+def _build_cluster_status(directory: Path, hosts: Mapping[str, HostView], own: str) -> ClusterStatus:
     tree = hosts[own].tree
     assert tree is not None  # noqa: S101 - it has answered
     return ClusterStatus(
         tree=tree,
-        launcher_pid=runtime_directory.launcher_of(directory),
-        launch_command=launch_command(directory),
+        launcher_pid=runtime_directory.find_launcher_pid(directory),
+        launch_command=format_launch_command(directory),
         now=time.time(),
         own_host=own,
         hosts=tuple(hosts.values()) if own else (),
-        refused=refused_configuration.read(directory),
+        config_errors=refused_configuration.read_refusal(directory),
     )
 
 
-def hosts_of(status: ClusterStatus) -> dict[str, HostView]:
+def index_hosts_by_name(status: ClusterStatus) -> dict[str, HostView]:
     """Return the hosts of a status by name; on one machine there is one, with an empty name."""
-    return {host.name: host for host in status.hosts} or {THIS_HOST: _this_host(status.tree)}
+    return {host.name: host for host in status.hosts} or {THIS_HOST: _build_local_host_view(status.tree)}
 
 
-def why_not(host: HostView) -> str:
+def explain_unreachable_host(host: HostView) -> str:
     """Return, for people, why a host cannot be reached."""
     state = "" if host.state == "joined" else f" is {host.state}"
     return f"{host.name}, which{state or ' is there'}: {host.reason}"

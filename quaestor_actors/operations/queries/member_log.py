@@ -1,4 +1,4 @@
-"""The last output of one member, and what it adds: from the files of this host, or from another host."""
+"""Reads one member's last and new output: from the files of this host, or from another host."""
 
 from __future__ import annotations
 
@@ -6,30 +6,30 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.hosts.record_replies import answer
+from quaestor_actors.actors.hosts.record_replies import answer_request
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import ask_hosts, running_cluster
-from quaestor_actors.operations.queries.records import log_directory_of
+from quaestor_actors.operations.queries.hosts import ask_hosts, find_running_cluster
+from quaestor_actors.operations.queries.records import find_log_directory
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.member_output import OutputPosition, TimedLine
 
-FIRST_LINES = 2000
+INITIAL_LINE_COUNT = 2000
 
 
 @dataclass(slots=True, kw_only=True)
-class MemberLog:
+class MemberLogReader:
     """A reader of one member's output."""
 
     cluster: str
     member: str
     host: str
-    """Another host; empty: this one, whose files are there also while the cluster does not answer."""
+    """The member's host; empty: this one, whose files can be read also while the cluster does not answer."""
     _position: OutputPosition | None = field(default=None, init=False)
 
-    def added(self) -> list[TimedLine]:
-        """Return the lines since the last call; first the last ones that were there before.
+    def read_new_lines(self) -> list[TimedLine]:
+        """Return the lines since the last call. The first call returns the last existing lines.
 
         Raises:
             NotRunningError: the member's host does not answer, or the root of this one.
@@ -37,11 +37,13 @@ class MemberLog:
         request = OutputRequest(
             request_id="",
             selectors=(self.member,),
-            count=FIRST_LINES,
+            count=INITIAL_LINE_COUNT,
             positions=() if self._position is None else ((self.member, self._position),),
             asked_at=time.time(),
         )
-        reply = self._ask(request) if self.host else answer(log_directory_of(self.cluster), request)
+        reply = (
+            self._ask_remote_host(request) if self.host else answer_request(find_log_directory(self.cluster), request)
+        )
         if not isinstance(reply, OutputReply):
             raise NotRunningError(f"the host {self.host} does not answer")
         if not reply.outputs:
@@ -52,6 +54,6 @@ class MemberLog:
         times = output.times or (None,) * len(output.lines)
         return list(zip(times, output.lines, strict=True))
 
-    def _ask(self, request: OutputRequest) -> object:
-        _, answers = ask_hosts(running_cluster(self.cluster), {self.host: request})
+    def _ask_remote_host(self, request: OutputRequest) -> object:
+        _, answers = ask_hosts(find_running_cluster(self.cluster), {self.host: request})
         return answers.get(self.host)

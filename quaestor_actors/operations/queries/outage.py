@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-Say = Callable[[str], None]
+Reporter = Callable[[str], None]
 
 
-class Outage:
+class OutageReporter:
     """Reports once that a server has stopped answering, and once that it answers again."""
 
-    def __init__(self, who: Callable[[], str], say: Say) -> None:
-        """Report through `say`; `who` names the server, whose address may change."""
-        self._who = who
-        self._say = say
-        self._is_on = False
+    def __init__(self, get_server_name: Callable[[], str], report: Reporter) -> None:
+        """Report through `report`; `get_server_name` names the server, whose address may change."""
+        self._get_server_name = get_server_name
+        self._report = report
+        self._is_down = False
 
-    def begins(self, reason: str) -> None:
+    def report_down(self, reason: str) -> None:
         """Report that the server does not answer, unless that was reported."""
-        if not self._is_on:
-            self._is_on = True
-            self._say(f"{reason}; waiting until it answers again")
+        if not self._is_down:
+            self._is_down = True
+            self._report(f"{reason}; waiting until it answers again")
 
-    def is_over(self) -> None:
+    def report_recovered(self) -> None:
         """Report that the server answers again, if an outage was reported."""
-        if self._is_on:
-            self._is_on = False
-            self._say(f"{self._who()} answers again")
+        if self._is_down:
+            self._is_down = False
+            self._report(f"{self._get_server_name()} answers again")

@@ -1,4 +1,4 @@
-"""How a cluster that does not run any more has ended, from the events that it has left."""
+"""Finds out how a stopped cluster came to stop, from the events that it has left."""
 
 from __future__ import annotations
 
@@ -7,33 +7,33 @@ from contextlib import suppress
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.errors import NotRunningError, QuaestorError
-from quaestor_actors.operations.queries.hosts import running_cluster
-from quaestor_actors.operations.queries.records import log_directory_of
-from quaestor_actors.operations.views.folding import cause
-from quaestor_actors.operations.views.text import clock_time
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.queries.records import find_log_directory
+from quaestor_actors.operations.views.folding import extract_cause
+from quaestor_actors.operations.views.text import format_clock_time
 
-_EVENTS = 100
-"""The last ones of each writer; an orderly end writes a few for each agent after the reason."""
+_LAST_EVENT_COUNT = 100
+"""The number of last events to read from each writer. An orderly stop writes a few per agent after the reason."""
 
 
-def how_it_ended(name: str | None) -> str:
-    """Return when and why a cluster has ended, as a sentence; empty if it runs, or if that is not known.
+def describe_last_shutdown(name: str | None) -> str:
+    """Return when and why a cluster has stopped, as a sentence; empty if it runs, or if that is not known.
 
     Args:
-        name: of the cluster; None: the only one that has run here.
+        name: the cluster's name; None: the only one that has run here.
     """
     with suppress(NotRunningError):
-        running_cluster(name)
+        find_running_cluster(name)
         return ""
     try:
-        directory = log_directory_of(name)
+        directory = find_log_directory(name)
     except QuaestorError:
         return ""
-    events = ClusterEvents(directory).added(count=_EVENTS)
+    events = ClusterEvents(directory).read_new_events(count=_LAST_EVENT_COUNT)
     own = [event for event in events if event.kind is EventKind.CLUSTER]
     if not own:
         return ""
     if own[-1].after == "running":
-        return f"{directory.name} was killed after {clock_time(events[-1].at)}, or the machine was"
+        return f"{directory.name} was killed after {format_clock_time(events[-1].at)}, or the machine was"
     reason = next((event.reason for event in reversed(own) if event.after == "stopping"), own[-1].reason)
-    return f"{directory.name} stopped at {clock_time(own[-1].at)}: {cause(reason)}"
+    return f"{directory.name} stopped at {format_clock_time(own[-1].at)}: {extract_cause(reason)}"

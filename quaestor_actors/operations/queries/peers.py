@@ -1,4 +1,4 @@
-"""Asking the peers daemon of this user about the groups of services, and having a leader hand over."""
+"""Asks this user's peers daemon about the groups of services, or to make a leader hand over."""
 
 from __future__ import annotations
 
@@ -7,55 +7,55 @@ import socket
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from quaestor_actors.adapters.machine.user_name import user_name
+from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.util.peers_directory import SOCKET_NAME, folder_of
+from quaestor_actors.util.peers_directory import SOCKET_NAME, find_peers_directory
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.peers import GroupView
 
 ANSWER_TIMEOUT_S = 3.0
 HAND_OVER_TIMEOUT_S = 15.0
-"""The daemon itself gives up before."""
+"""The seconds to wait for a hand-over. The daemon itself gives up earlier."""
 
 
 class HandOverTimeoutError(OperationError):
     """The leader has not ended its work in time, and hands over later."""
 
 
-def folder() -> str:
-    """Return the folder of this user's peers daemon."""
-    return folder_of(os.environ)
+def get_daemon_directory() -> str:
+    """Return the directory of this user's peers daemon."""
+    return find_peers_directory(os.environ)
 
 
-def ask_shown() -> Mapping[str, Any] | None:
-    """Return everything that the peers daemon shows; None: no daemon runs, so no service here is in a group.
+def fetch_daemon_status() -> Mapping[str, Any] | None:
+    """Return the status of the peers daemon; None: no daemon runs, so no service here is in a group.
 
     Raises:
         NotRunningError: it does not answer.
         OperationError: it belongs to another user.
     """
-    answer = _ask({"show": {}}, ANSWER_TIMEOUT_S)
+    answer = _ask_daemon({"show": {}}, ANSWER_TIMEOUT_S)
     return None if answer is None else answer["shown"]
 
 
-def ask_groups() -> tuple[GroupView, ...]:
+def fetch_groups() -> tuple[GroupView, ...]:
     """Return the groups that the peers daemon knows; none if no daemon runs.
 
     Raises:
         NotRunningError: it does not answer.
         OperationError: it belongs to another user.
     """
-    shown = ask_shown()
-    if shown is None:
+    daemon_status = fetch_daemon_status()
+    if daemon_status is None:
         return ()
-    # `quaestor status` does without this while no daemon runs.
-    from quaestor_actors.operations.views.peers import groups_of
+    # `quaestor status` does not need this import while no daemon runs.
+    from quaestor_actors.operations.views.peers import parse_groups
 
-    return groups_of(shown)
+    return parse_groups(daemon_status)
 
 
-def hand_over(group: str, to: str | None) -> str | None:
+def hand_over_leadership(group: str, to: str | None) -> str | None:
     """Have the leader of a group hand over, and return the next leader; None: no daemon runs.
 
     Args:
@@ -68,7 +68,7 @@ def hand_over(group: str, to: str | None) -> str | None:
         NotRunningError: the daemon does not answer.
         OperationError: etcd does not answer.
     """
-    answer = _ask({"hand_over": {"group": group, "to": to, "by": _user()}}, HAND_OVER_TIMEOUT_S)
+    answer = _ask_daemon({"hand_over": {"group": group, "to": to, "by": _format_requester()}}, HAND_OVER_TIMEOUT_S)
     if answer is None or "handed" in answer:
         return None if answer is None else str(answer["handed"]["to"])
     kind, reason = answer["failed"]["kind"], answer["failed"]["reason"]
@@ -81,14 +81,14 @@ def hand_over(group: str, to: str | None) -> str | None:
             raise ConflictError(f"{reason} (`quaestor peers` shows the groups here)")
 
 
-def _ask(question: dict[str, Any], timeout_s: float) -> dict[str, Any] | None:
-    place = folder()
+def _ask_daemon(question: dict[str, Any], timeout_s: float) -> dict[str, Any] | None:
+    place = get_daemon_directory()
     try:
         os.lstat(f"{place}/{SOCKET_NAME}")
-        # `quaestor status` does without this while no daemon runs.
-        from quaestor_actors.cluster import door
+        # `quaestor status` does not need this import while no daemon runs.
+        from quaestor_actors.cluster import control_socket
 
-        answer = door.ask(place, question, timeout_s=timeout_s)
+        answer = control_socket.ask_daemon(place, question, timeout_s=timeout_s)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except TimeoutError as error:
@@ -102,6 +102,6 @@ def _ask(question: dict[str, Any], timeout_s: float) -> dict[str, Any] | None:
     return answer
 
 
-def _user() -> str:
-    """Return the present user, for the reason that others see."""
-    return f"{user_name()}@{socket.gethostname()}"
+def _format_requester() -> str:
+    """Return the current user as `user@host`, for the reason that others see."""
+    return f"{find_user_name()}@{socket.gethostname()}"

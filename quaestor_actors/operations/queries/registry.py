@@ -8,37 +8,37 @@ from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequ
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.operations.queries.hosts import ask_root
-from quaestor_actors.operations.views.registry import Contents, in_order, of_view
+from quaestor_actors.operations.views.registry import RegistryContents, convert_registration_view, sort_entries
 
-LONG_ANSWER_S = 30.0
-"""A reply with tens of thousands of locations takes seconds."""
+CONTENTS_TIMEOUT_S = 30.0
+"""The seconds to wait for the contents. A reply with tens of thousands of locations takes seconds."""
 
 
-def ask_contents(directory: Path) -> Contents:
+def fetch_registry_contents(directory: Path) -> RegistryContents:
     """Return the locations that the balancers of a running cluster know.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
     """
-    # A root that works answers this at once, so the command need not wait so long for one that hangs.
-    ask_registry_state(directory)
+    # A root that works answers this at once, so the command need not wait that long for one that hangs.
+    fetch_registry_state(directory)
     reply = ask_root(
         directory,
         lambda request_id: RegistryRequest(request_id=request_id),
         RegistryReply,
-        timeout_s=LONG_ANSWER_S,
+        timeout_s=CONTENTS_TIMEOUT_S,
     )
-    return Contents(
+    return RegistryContents(
         source=f"cluster {directory.name}",
-        entries=in_order(of_view(view) for view in reply.registrations),
+        entries=sort_entries(convert_registration_view(view) for view in reply.registrations),
         has_leases=False,
     )
 
 
-def ask_registry_state(directory: Path) -> RegistryView | None:
+def fetch_registry_state(directory: Path) -> RegistryView | None:
     """Return the state of a running cluster's registry; None: the registry is being started.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
     """
     return ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree.registry

@@ -13,7 +13,7 @@ from typing import TypeVar
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.registry import location_key, owner_record
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
     NO_LEASE,
@@ -29,31 +29,31 @@ from quaestor_actors.core.store import (
 )
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.views.registry import (
-    UNKNOWN,
-    Contents,
-    LeaseLeft,
-    in_order,
-    location_text,
-    of_stored,
-    owner_of,
+    UNKNOWN_OWNER,
+    RegistryContents,
+    RemainingLease,
+    find_lease_owner,
+    format_location,
+    parse_stored_entry,
+    sort_entries,
 )
-from quaestor_actors.operations.views.text import printable
+from quaestor_actors.operations.views.text import escape_unprintable
 
 T = TypeVar("T")
 
-ROUNDS = 2
+ATTEMPTS_PER_ENDPOINT = 2
 """How often a command tries each endpoint: one may be busy, or etcd may elect a leader at the moment."""
 
 
 @asynccontextmanager
-async def first_answer(
-    specs: Sequence[StoreSpec], question: Callable[[Store], Awaitable[T]]
+async def query_first_available_store(
+    specs: Sequence[StoreSpec], query: Callable[[Store], Awaitable[T]]
 ) -> AsyncIterator[tuple[Store, T]]:
-    """Yield the first store that answers a question, and its answer; try each endpoint of each store.
+    """Yield the first store that answers a query, and its answer; try each endpoint of each store.
 
     Args:
         specs: the stores in order.
-        question: its answer is never None.
+        query: the query to run; it never returns None.
 
     Raises:
         OperationError: no store answers, or a store refuses the login; the message has the place, the reason and the
@@ -62,14 +62,16 @@ async def first_answer(
     # Commands that do not ask etcd need no gRPC.
     from quaestor_actors.adapters.etcd.store import EtcdStore
 
-    # The adapter logs its troubles, and a command raises them.
+    # The adapter logs its errors, and a command raises them.
     log = logging.getLogger("quaestor.registry")
     log.addHandler(logging.NullHandler())
     failures: list[str] = []
     for spec in specs:
         store = EtcdStore(spec, environ=os.environ, log=log)
         try:
-            answer = await _answer_of(store, question, tries=ROUNDS * len(spec.endpoints), failures=failures)
+            answer = await _query_with_retries(
+                store, query, tries=ATTEMPTS_PER_ENDPOINT * len(spec.endpoints), failures=failures
+            )
             if answer is not None:
                 yield store, answer
                 return
@@ -84,18 +86,18 @@ async def first_answer(
     raise OperationError(f"no etcd answers at {endpoints}: {'; '.join(dict.fromkeys(failures))}")
 
 
-async def _answer_of(
-    store: Store, question: Callable[[Store], Awaitable[T]], *, tries: int, failures: list[str]
+async def _query_with_retries(
+    store: Store, query: Callable[[Store], Awaitable[T]], *, tries: int, failures: list[str]
 ) -> T | None:
     for _ in range(tries):
         try:
-            return await question(store)
+            return await query(store)
         except StoreUnavailableError as error:
             failures.append(str(error))
     return None
 
 
-async def read_contents(store: Store) -> Contents:
+async def read_contents(store: Store) -> RegistryContents:
     """Return everything that is registered, with owners and leases."""
     listing = await store.range(location_key.PREFIX)
     owners, leases = await asyncio.gather(read_owners(store), _read_leases(store, listing))
@@ -105,23 +107,23 @@ async def read_contents(store: Store) -> Contents:
         # The lease has ended meanwhile, and its entries with it.
         if state is None and stored.lease != NO_LEASE:
             continue
-        if (entry := of_stored(stored, owners, _left(state))) is not None:
+        if (entry := parse_stored_entry(stored, owners, _to_lease_remainder(state))) is not None:
             entries.append(entry)
-    return Contents(
+    return RegistryContents(
         source=f"etcd at {store.address}",
-        entries=in_order(entries),
-        strangers=_strangers(listing),
+        entries=sort_entries(entries),
+        foreign_keys=_list_foreign_keys(listing),
         has_leases=True,
     )
 
 
-async def read_owners(store: Store) -> dict[int, Owner]:
+async def read_owners(store: Store) -> dict[int, LeaseOwner]:
     """Return the owner of each lease."""
-    owners: dict[int, Owner] = {}
+    owners: dict[int, LeaseOwner] = {}
     # A user of etcd who may read only locations sees no owners.
     with suppress(StoreDeniedError):
         for stored in (await store.range(owner_record.PREFIX)).entries:
-            lease, owner = owner_record.lease_of(stored.key), owner_record.decode(stored.value)
+            lease, owner = owner_record.parse_owner_key(stored.key), owner_record.decode_owner(stored.value)
             # A record that is not under its own lease may have outlived its writer.
             if lease is not None and lease == stored.lease and owner is not None:
                 owners[lease] = owner
@@ -141,47 +143,50 @@ async def _read_lease(store: Store, lease: int) -> LeaseState | None:
         return None
 
 
-def _left(state: LeaseState | None) -> LeaseLeft | None:
+def _to_lease_remainder(state: LeaseState | None) -> RemainingLease | None:
     if state is None:
         return None
-    return LeaseLeft(lease=state.lease, left_s=state.remaining_s, ttl_s=state.ttl_s)
+    return RemainingLease(lease=state.lease, left_s=state.remaining_s, ttl_s=state.ttl_s)
 
 
-def _strangers(listing: Listing) -> tuple[str, ...]:
-    return tuple(stored.key for stored in listing.entries if location_key.location_of(stored.key) is None)
+def _list_foreign_keys(listing: Listing) -> tuple[str, ...]:
+    return tuple(stored.key for stored in listing.entries if location_key.parse_location_key(stored.key) is None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StoreTarget:
+class RemovalTarget:
     """An entry that a command removes."""
 
     keys: tuple[str, ...]
-    """The entry has one of these keys; the first one is a prefix of the others."""
+    """The possible keys of the entry. The first one is a prefix of the others."""
     name: str
-    """For people."""
+    """The name for messages."""
 
 
-def target_of_key(key: str) -> StoreTarget:
-    """Return the entry with exactly this key, whether it is a location or not."""
-    return StoreTarget(keys=(key,), name=f"the key {printable(key)}")
+def build_key_target(key: str) -> RemovalTarget:
+    """Return the removal target with exactly this key, whether it is a location or not."""
+    return RemovalTarget(keys=(key,), name=f"the key {escape_unprintable(key)}")
 
 
-def target_of_location(location: Location, *, use_tls: bool | None) -> StoreTarget:
-    """Return the entry of a location; `use_tls` None: with or without TLS, as it is registered."""
+def build_location_target(location: Location, *, use_tls: bool | None) -> RemovalTarget:
+    """Return the removal target of a location; `use_tls` None: with or without TLS, as it is registered."""
     plain, secure = replace(location, use_tls=False), replace(location, use_tls=True)
     if use_tls is None:
-        return StoreTarget(keys=(location_key.key_of(plain), location_key.key_of(secure)), name=location_text(plain))
+        return RemovalTarget(
+            keys=(location_key.build_location_key(plain), location_key.build_location_key(secure)),
+            name=format_location(plain),
+        )
     chosen = secure if use_tls else plain
-    return StoreTarget(keys=(location_key.key_of(chosen),), name=location_text(chosen))
+    return RemovalTarget(keys=(location_key.build_location_key(chosen),), name=format_location(chosen))
 
 
-async def find(store: Store, target: StoreTarget) -> tuple[KeyValue, ...]:
+async def find_entries(store: Store, target: RemovalTarget) -> tuple[KeyValue, ...]:
     """Return the entries that match a target."""
     listing = await store.range(target.keys[0])
     return tuple(entry for entry in listing.entries if entry.key in target.keys)
 
 
-async def remove(store: Store, target: StoreTarget, found: tuple[KeyValue, ...], *, is_forced: bool) -> str:
+async def remove_entry(store: Store, target: RemovalTarget, found: tuple[KeyValue, ...], *, is_forced: bool) -> str:
     """Remove the entry that was found, and return its key.
 
     Raises:
@@ -195,7 +200,7 @@ async def remove(store: Store, target: StoreTarget, found: tuple[KeyValue, ...],
         raise ConflictError(f"{target.name} is registered with TLS and without: choose one with --tls or --no-tls")
     entry = found[0]
     if not is_forced:
-        await _refuse_if_kept(store, entry)
+        await _refuse_if_lease_alive(store, entry)
     condition = HasRevision(key=entry.key, mod_revision=entry.mod_revision)
     try:
         outcome = await store.transact([Delete(key=entry.key)], conditions=[condition])
@@ -208,15 +213,15 @@ async def remove(store: Store, target: StoreTarget, found: tuple[KeyValue, ...],
     return entry.key
 
 
-async def _refuse_if_kept(store: Store, entry: KeyValue) -> None:
+async def _refuse_if_lease_alive(store: Store, entry: KeyValue) -> None:
     if entry.lease == NO_LEASE:
         return
     try:
         await store.lease_state(entry.lease)
     except LeaseNotFoundError:
         return
-    owner, _ = owner_of(entry.lease, await read_owners(store))
-    keeper = "an unknown owner" if owner == UNKNOWN else printable(owner)
+    owner, _ = find_lease_owner(entry.lease, await read_owners(store))
+    keeper = "an unknown owner" if owner == UNKNOWN_OWNER else escape_unprintable(owner)
     raise ConflictError(
         f"{keeper} keeps it registered and would write it again: stop the member instead, or use --force to remove it "
         "all the same"

@@ -1,4 +1,4 @@
-"""Following the registry of an etcd or of a running cluster: show each change once, also after outages."""
+"""Follows the registry of an etcd or of a running cluster, and shows each change once, also after outages."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, receive_event
 from quaestor_actors.core import follower
 from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import (
     NO_LEASE,
     Deleted,
@@ -24,44 +24,44 @@ from quaestor_actors.core.store import (
 )
 from quaestor_actors.core.store_requests import ClockAdvanced, FollowingFailed
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.outage import Outage, Say
+from quaestor_actors.operations.queries.outage import OutageReporter, Reporter
 from quaestor_actors.operations.queries.registry_store import read_owners
 from quaestor_actors.operations.views.registry import (
     ChangeKind,
-    Contents,
     EntryChange,
+    RegistryContents,
     RegistryEntry,
-    difference,
-    differences,
-    of_stored,
+    diff_entries,
+    diff_entry,
+    parse_stored_entry,
 )
 
-POLL_S = 0.5
+POLL_INTERVAL_S = 0.5
 
-Show = Callable[[Sequence[EntryChange]], None]
+ChangePrinter = Callable[[Sequence[EntryChange]], None]
 
 
 class StoreWatch:
     """Shows every change in a store. After an outage it lists everything, and shows the differences."""
 
-    def __init__(self, store: Store, *, show: Show, say: Say) -> None:
+    def __init__(self, store: Store, *, print_changes: ChangePrinter, report: Reporter) -> None:
         """Begin without entries.
 
         Args:
             store: the store to follow.
-            show: shows changes.
-            say: reports outages beside them.
+            print_changes: shows changes.
+            report: reports outages.
         """
         self._store = store
-        self._show = show
-        self._say = say
-        self._outage = Outage(lambda: f"etcd at {store.address}", say)
-        self._known: dict[str, RegistryEntry] = {}
-        self._owners: Mapping[int, Owner] = {}
-        self._events: asyncio.Queue[follower.Event] = asyncio.Queue()
-        self._crash: BaseException | None = None
+        self._print_changes = print_changes
+        self._report = report
+        self._outage = OutageReporter(lambda: f"etcd at {store.address}", report)
+        self._entries_by_key: dict[str, RegistryEntry] = {}
+        self._owners: Mapping[int, LeaseOwner] = {}
+        self._events: asyncio.Queue[follower.FollowerEvent] = asyncio.Queue()
+        self._task_error: BaseException | None = None
 
-    async def run(self, owners: Mapping[int, Owner]) -> NoReturn:
+    async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
         """Show the entries, and then each change; `owners` are those known so far.
 
         Raises:
@@ -69,53 +69,55 @@ class StoreWatch:
         """
         events, self._owners = self._events, owners
         performer = RequestPerformer([self._store], prefix=location_key.PREFIX, owner=None, on_event=events.put_nowait)
-        state, now = follower.Follower(), asyncio.get_running_loop().time
+        state, now = follower.KeyFollower(), asyncio.get_running_loop().time
         listing = Listing(revision=0, entries=())
         while True:
-            state, requests = follower.next_requests(state, now())
+            state, requests = follower.take_due_requests(state, now())
             for request in requests:
                 performer.begin(self, request)
             event = await receive_event(events, state)
-            if self._crash is not None:
-                raise self._crash
-            before, (state, update) = state, follower.handle(state, event, now())
+            if self._task_error is not None:
+                raise self._task_error
+            before, (state, update) = state, follower.handle_follower_event(state, event, now())
             match update:
-                case FollowingFailed(refused=True):
+                case FollowingFailed(is_refused=True):
                     raise StoreDeniedError(update.reason)
                 case FollowingFailed():
-                    self._outage.begins(update.reason)
+                    self._outage.report_down(update.reason)
                 case Listing():
                     listing = update
                     if listing.revision < before.revision:
-                        self._say(f"etcd at {self._store.address} has lost data; listing what it has")
+                        self._report(f"etcd at {self._store.address} has lost data; listing what it has")
                 case WatchBatch() if not before.is_watching:
-                    await self._replace(listing)
+                    await self._apply_listing(listing)
                 case WatchBatch():
-                    await self._take(update)
-            state = follower.without_trouble(state)
+                    await self._apply_batch(update)
+            state = follower.clear_resolved_outage(state)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a request to the store; `run` raises an unexpected error of it."""
         task = asyncio.create_task(coroutine)
-        task.add_done_callback(self._note_crash)
+        task.add_done_callback(self._record_task_error)
         return task
 
-    def _note_crash(self, task: asyncio.Task[None]) -> None:
+    def _record_task_error(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._crash = error
+            self._task_error = error
             self._events.put_nowait(ClockAdvanced())
 
-    async def _replace(self, listing: Listing) -> None:
-        self._outage.is_over()
+    async def _apply_listing(self, listing: Listing) -> None:
+        self._outage.report_recovered()
         await self._read_owners(listing.entries)
-        found = {each.key: entry for each in listing.entries if (entry := of_stored(each, self._owners)) is not None}
-        self._show(differences(self._known, found))
-        self._known = found
+        found = {
+            each.key: entry for each in listing.entries if (entry := parse_stored_entry(each, self._owners)) is not None
+        }
+        self._print_changes(diff_entries(self._entries_by_key, found))
+        self._entries_by_key = found
 
-    async def _take(self, batch: WatchBatch) -> None:
+    async def _apply_batch(self, batch: WatchBatch) -> None:
         await self._read_owners(batch.events)
-        changes = [self._change(event) for event in batch.events]
-        self._show([change for change in changes if change is not None])
+        changes = [self._apply_event(event) for event in batch.events]
+        self._print_changes([change for change in changes if change is not None])
 
     async def _read_owners(self, entries: Sequence[KeyValue | Deleted]) -> None:
         if {each.lease for each in entries if isinstance(each, KeyValue)} - self._owners.keys() - {NO_LEASE}:
@@ -123,40 +125,40 @@ class StoreWatch:
             with suppress(StoreUnavailableError):
                 self._owners = await read_owners(self._store)
 
-    def _change(self, event: KeyValue | Deleted) -> EntryChange | None:
-        before = self._known.pop(event.key, None)
+    def _apply_event(self, event: KeyValue | Deleted) -> EntryChange | None:
+        before = self._entries_by_key.pop(event.key, None)
         if isinstance(event, Deleted):
             return None if before is None else EntryChange(kind=ChangeKind.REMOVED, entry=before)
-        after = of_stored(event, self._owners)
+        after = parse_stored_entry(event, self._owners)
         if after is None:
             return None
-        self._known[event.key] = after
-        return difference(before, after)
+        self._entries_by_key[event.key] = after
+        return diff_entry(before, after)
 
 
-def watch_cluster(ask: Callable[[], Contents], *, show: Show, say: Say) -> NoReturn:
-    """Show the registry of a running cluster, ask again and again, and show the differences.
+def watch_cluster(ask: Callable[[], RegistryContents], *, print_changes: ChangePrinter, report: Reporter) -> NoReturn:
+    """Show the registry of a running cluster, then poll it and show the differences.
 
     Raises:
         NotRunningError: the cluster does not answer the first time.
     """
-    outage = Outage(lambda: "the cluster", say)
+    outage = OutageReporter(lambda: "the cluster", report)
     known: dict[str, RegistryEntry] = {}
-    contents: Contents | None = ask()
+    contents: RegistryContents | None = ask()
     while True:
         if contents is not None:
-            outage.is_over()
+            outage.report_recovered()
             current = {entry.key: entry for entry in contents.entries}
-            show(differences(known, current))
+            print_changes(diff_entries(known, current))
             known = current
-        time.sleep(POLL_S)
-        contents = _ask_again(ask, outage)
+        time.sleep(POLL_INTERVAL_S)
+        contents = _poll_contents(ask, outage)
 
 
-def _ask_again(ask: Callable[[], Contents], outage: Outage) -> Contents | None:
+def _poll_contents(ask: Callable[[], RegistryContents], outage: OutageReporter) -> RegistryContents | None:
     try:
         return ask()
     except (NotRunningError, OperationError) as error:
-        # The guardian replaces a killed tree within a second. Meanwhile there may be no cookie, either.
-        outage.begins(str(error))
+        # The launcher replaces a killed tree within a second. Meanwhile there may be no cookie, either.
+        outage.report_down(str(error))
         return None

@@ -6,10 +6,12 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.transport.running_clusters import command_for, launch_command
+from quaestor_actors.transport.running_clusters import format_command, format_launch_command
 from quaestor_actors.util import running_code
 
-REPLACED = "quaestor's files were replaced or removed since the cluster started, and it still runs the previous code"
+CODE_REPLACED_MESSAGE = (
+    "quaestor's files were replaced or removed since the cluster started, and it still runs the previous code"
+)
 
 
 def is_restart_due(directory: Path) -> bool:
@@ -20,21 +22,21 @@ def is_restart_due(directory: Path) -> bool:
     if record.code is not None:
         return record.code.is_replaced()
     # Earlier versions record neither their boot nor their code.
-    return record.boot is None and _runs_from_here(directory)
+    return record.boot is None and _uses_same_installation(directory)
 
 
-def _runs_from_here(directory: Path) -> bool:
+def _uses_same_installation(directory: Path) -> bool:
     """Return whether a launcher has loaded libraries from the directory in which this command's package is."""
-    if (launcher := runtime_directory.launcher_of(directory)) is None:
+    if (launcher := runtime_directory.find_launcher_pid(directory)) is None:
         return False
     try:
-        loaded = proc_stat.read_whole(f"/proc/{launcher}/maps")
+        loaded = proc_stat.read_whole_file(f"/proc/{launcher}/maps")
     except OSError:
         return False
-    return b" %s/" % bytes(Path(running_code.DIRECTORY).parent.resolve()) in loaded
+    return b" %s/" % bytes(Path(running_code.PACKAGE_DIRECTORY).parent.resolve()) in loaded
 
 
 def describe_restart(directory: Path) -> str:
     """Return how to restart a cluster."""
-    down = command_for("down", directory.parent, directory.name)
-    return f"restart its service, or run `{down}` and `{launch_command(directory)}`"
+    down = format_command("down", directory.parent, directory.name)
+    return f"restart its service, or run `{down}` and `{format_launch_command(directory)}`"

@@ -6,24 +6,24 @@ import os
 from collections.abc import Mapping, Sequence
 
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.core.hosts.near_names import instead_of, listed
-from quaestor_actors.core.hosts.selector import split
+from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
+from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import hosts_of
-from quaestor_actors.operations.views.status import ClusterStatus, part_of
+from quaestor_actors.operations.queries.hosts import index_hosts_by_name
+from quaestor_actors.operations.views.status import ClusterStatus, filter_status
 
 
-def only(found: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
+def restrict_status(status: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
     """Return the part of a status that concerns some members or agents; without selectors all of it.
 
     Raises:
         ConflictError: a selector names no member and no agent.
     """
     if not selectors:
-        return found
-    part, unknown = part_of(found, selectors)
+        return status
+    part, unknown = filter_status(status, selectors)
     if unknown:
-        raise no_member(found.tree.cluster, unknown, hosts_of(found))
+        raise no_member(status.tree.cluster, unknown, index_hosts_by_name(status))
     return part
 
 
@@ -39,16 +39,16 @@ def no_member(
         effect: what the command has done about it, such as `; nothing was done`.
     """
     noun = "member" if len(unknown) == 1 else "members"
-    what = f"the cluster {cluster!r} has no {noun} {listed([repr(each) for each in unknown])}{effect}"
+    what = f"the cluster {cluster!r} has no {noun} {format_name_list([repr(each) for each in unknown])}{effect}"
     if all(map(os.path.lexists, unknown)):
         return ConflictError(f"{what}. There are such files here: if you typed *, type `all`")
-    name, host = split(unknown[0], hosts)
+    name, host = split_selector(unknown[0], hosts)
     if host is not None and host not in hosts:
-        return ConflictError(f"{what}. There is no host {host!r}: there are {listed(list(hosts))}")
+        return ConflictError(f"{what}. There is no host {host!r}: there are {format_name_list(list(hosts))}")
     trees = [each.tree for each in hosts.values() if each.tree is not None and host in {None, each.name}]
     members = dict.fromkeys(member.member for tree in trees for member in tree.members)
     agents = [agent.agent for tree in trees for agent in tree.agents]
     kind = name.rpartition("/")[0] or name
     if kind in agents and not any(each.startswith(f"{kind}/") for each in members):
         return ConflictError(f"{what}. The agent {kind} has no members now")
-    return ConflictError(f"{what}. {instead_of(name, members, agents)}")
+    return ConflictError(f"{what}. {suggest_names(name, members, agents)}")

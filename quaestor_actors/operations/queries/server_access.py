@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Access:
+class ConnectionOptions:
     """How to connect to a server, and how long to wait for its answer."""
 
     timeout_s: float
@@ -24,7 +24,7 @@ class Access:
     server_name: str | None = None
 
     @contextmanager
-    def channel(self, address: str) -> Iterator[grpc.Channel]:
+    def open_channel(self, address: str) -> Iterator[grpc.Channel]:
         """Return a channel to a server, which connects with the first call.
 
         Raises:
@@ -41,9 +41,9 @@ class Access:
             with grpc.insecure_channel(address, options=options) as channel:
                 yield channel
             return
-        from quaestor_actors.adapters.connections.tls import channel_credentials
+        from quaestor_actors.adapters.connections.tls import load_channel_credentials
 
-        credentials = channel_credentials(
+        credentials = load_channel_credentials(
             ca_certificate_file=self.ca_certificate,
             client_certificate=self.client_certificate,
             client_private_key_file=self.client_key,

@@ -9,47 +9,47 @@ from typing import Any
 
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.member_output import OutputPosition
-from quaestor_actors.core.hosts.selector import split
+from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.periods import ALWAYS, Period
+from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.hosts import ask_hosts, why_not
-from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.queries.hosts import ask_hosts, explain_unreachable_host
+from quaestor_actors.operations.remarks import emit_remark
 
 
-class SeveralHostRecords(HostRecords):
-    """The hosts that have records of a cluster on several hosts."""
+class MultiHostRecords(HostRecords):
+    """The access to other hosts' events and output, for a cluster on several hosts."""
 
-    has_others = True
+    has_other_hosts = True
 
-    def __init__(self, directory: Path, own: str) -> None:
+    def __init__(self, directory: Path, own_host: str) -> None:
         """Find out which hosts there are.
 
         Args:
             directory: the cluster's runtime directory.
-            own: the name of this host.
+            own_host: the name of this host.
 
         Raises:
             NotRunningError: this host's root has ended, or does not answer.
         """
         self._directory = directory
         self._hosts, _ = ask_hosts(directory, {})
-        self.own = own
-        self.names = tuple(self._hosts)
+        self.own_host = own_host
+        self.host_names = tuple(self._hosts)
 
-    def by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
         """Return the selectors for each host, see `HostRecords`."""
-        named = [split(text, self.names) for text in selectors]
+        named = [split_selector(text, self.host_names) for text in selectors]
         if not named:
-            return dict.fromkeys(self.names, ())
+            return dict.fromkeys(self.host_names, ())
         for name, host in named:
-            if host is not None and host not in self.names:
-                there = f"there are {', '.join(self.names)}"
+            if host is not None and host not in self.host_names:
+                there = f"there are {', '.join(self.host_names)}"
                 raise ConflictError(f"there is no host {host!r}, which {f'{name}@{host}'!r} names: {there}")
-        meant = {host: tuple(name for name, where in named if where in {None, host}) for host in self.names}
+        meant = {host: tuple(name for name, where in named if where in {None, host}) for host in self.host_names}
         return {host: names for host, names in meant.items() if names}
 
-    def ask_events(
+    def fetch_events(
         self,
         selectors: Mapping[str, tuple[str, ...]],
         since: Mapping[str, float],
@@ -65,14 +65,16 @@ class SeveralHostRecords(HostRecords):
             )
             for host, names in selectors.items()
         }
-        return {host: reply for host, reply in self._ask(requests).items() if isinstance(reply, EventsReply)}
+        return {
+            host: reply for host, reply in self._ask_other_hosts(requests).items() if isinstance(reply, EventsReply)
+        }
 
-    def ask_output(
+    def fetch_output(
         self,
         selectors: Mapping[str, tuple[str, ...]],
         *,
         count: int | None = None,
-        period: Period = ALWAYS,
+        period: Period = UNLIMITED_PERIOD,
         positions: Mapping[str, Mapping[str, OutputPosition]] | None = None,
     ) -> dict[str, OutputReply]:
         """Return the last lines that members on other hosts have written, see `HostRecords`."""
@@ -89,17 +91,19 @@ class SeveralHostRecords(HostRecords):
             )
             for host, names in selectors.items()
         }
-        return {host: reply for host, reply in self._ask(requests).items() if isinstance(reply, OutputReply)}
+        return {
+            host: reply for host, reply in self._ask_other_hosts(requests).items() if isinstance(reply, OutputReply)
+        }
 
-    def _ask(self, requests: Mapping[str, Any]) -> dict[str, Any]:
-        others = {host: request for host, request in requests.items() if host != self.own}
+    def _ask_other_hosts(self, requests: Mapping[str, Any]) -> dict[str, Any]:
+        others = {host: request for host, request in requests.items() if host != self.own_host}
         if not others:
             return {}
         self._hosts, answers = ask_hosts(self._directory, others)
-        return {host: answers[host] for host in self.names if host in answers}
+        return {host: answers[host] for host in self.host_names if host in answers}
 
-    def report_silent(self, asked: Iterable[str], answers: Iterable[str]) -> None:
-        """Name, beside the data, the other hosts that did not answer."""
-        for host in asked:
-            if host != self.own and host not in answers:
-                remark(f"left out: {why_not(self._hosts[host])}")
+    def report_silent_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
+        """Emit a remark for each other host that did not answer."""
+        for host in asked_hosts:
+            if host != self.own_host and host not in answers:
+                emit_remark(f"left out: {explain_unreachable_host(self._hosts[host])}")

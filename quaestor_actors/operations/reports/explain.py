@@ -11,135 +11,157 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 from quaestor_actors.adapters.machine import proc_stat
-from quaestor_actors.adapters.output.member_output import last_lines, log_paths
+from quaestor_actors.adapters.output.member_output import find_log_paths, read_last_lines
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.hosts.near_names import instead_of, nearest
-from quaestor_actors.core.hosts.selector import spelled, split
+from quaestor_actors.core.hosts.near_names import find_nearest_name, suggest_names
+from quaestor_actors.core.hosts.selector import match_spelling, split_selector
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.queries.hosts import ask_hosts, fetch_status_in, hosts_of, why_not
-from quaestor_actors.operations.queries.loads import add_loads, fetch_with_loads
-from quaestor_actors.operations.queries.peers import ask_groups
-from quaestor_actors.operations.queries.records import logs_in
-from quaestor_actors.operations.remarks import remark
-from quaestor_actors.operations.views.explain import Explained, ExplainedActor, actor_listing, actor_of, explain_listing
-from quaestor_actors.operations.views.listing import ShownList
-from quaestor_actors.operations.views.status import members_in_order
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import (
+    ask_hosts,
+    explain_unreachable_host,
+    fetch_cluster_status,
+    index_hosts_by_name,
+)
+from quaestor_actors.operations.queries.loads import add_loads, fetch_status_with_loads
+from quaestor_actors.operations.queries.peers import fetch_groups
+from quaestor_actors.operations.queries.records import require_log_directory
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.views.explain import (
+    ActorExplanation,
+    MemberExplanation,
+    build_actor_listing,
+    build_explain_listing,
+    find_actor,
+)
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.util.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.explain_group import ExplainedGroup
-    from quaestor_actors.operations.views.explain_service import ExplainedService
+    from quaestor_actors.operations.views.explain_group import GroupExplanation
+    from quaestor_actors.operations.views.explain_service import ServiceExplanation
     from quaestor_actors.operations.views.peers import GroupView
     from quaestor_actors.operations.views.status import ClusterStatus
     from quaestor_actors.operations.views.xds import XdsClientRow
 
-EVENTS = 300
-"""A screen shows a few of them, and folds repeated failures."""
-LINES = 60
-"""The same for lines of output."""
+EVENTS_TO_FETCH = 300
+"""The number of events to fetch. A screen shows a few of them, and folds repeated failures."""
+OUTPUT_LINES_TO_FETCH = 60
+"""The number of output lines to fetch. A screen shows a few of them, and folds repeated ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Width:
-    """The room for the lines of an explanation."""
+class ExplainLayout:
+    """The layout options of an explanation."""
 
-    cells: int | None = None
-    """Of the terminal; None: a line is as long as it needs."""
+    width: int | None = None
+    """The width of the terminal in cells; None: lines are not wrapped."""
     is_wide: bool = False
-    """Show all events in a table, with all columns."""
+    """Whether all events are shown in a table with all columns."""
 
 
-def explain_list(
-    directory: Path, who: str, width: Width = Width(), *, has_groups: bool = True, others: int = 0
-) -> ShownList[Event]:
+def fetch_explain_listing(
+    directory: Path,
+    subject: str,
+    width: ExplainLayout = ExplainLayout(),
+    *,
+    has_groups: bool = True,
+    other_problems: int = 0,
+) -> OutputListing[Event]:
     """Return the screen of `quaestor explain`.
 
     Args:
         directory: the cluster's runtime directory.
-        who: a member, an agent, an actor or a service; or a group of services, or one of its members.
-        width: the room for it.
+        subject: a member, an agent, an actor or a service; or a group of services, or one of its members.
+        width: the layout of the screen.
         has_groups: whether it may be a group.
-        others: how many members have problems beside this one.
+        other_problems: how many members have problems beside this one.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
         ConflictError: there is nothing of that name, or several other hosts have one.
         OperationError: the host has never answered.
     """
     try:
-        known = find_out(directory, who)
+        explanation = fetch_explanation(directory, subject)
     except (NotRunningError, ConflictError, OperationError) as error:
-        if isinstance(error, ConflictError) and (service := _find_service(directory, who)) is not None:
+        if isinstance(error, ConflictError) and (service := _find_service(directory, subject)) is not None:
             # Explaining a member of a cluster does not need this.
-            from quaestor_actors.operations.views.explain_service import service_listing
+            from quaestor_actors.operations.views.explain_service import build_service_listing
 
-            return service_listing(service, width=width.cells, is_wide=width.is_wide)
+            return build_service_listing(service, width=width.width, is_wide=width.is_wide)
         if not has_groups:
             raise
-        return group_list(who, error, width)
-    if isinstance(known, ExplainedActor):
-        return actor_listing(known, width=width.cells, is_wide=width.is_wide)
-    more = f"{others} more {'problem' if others == 1 else 'problems'}: {quaestor('status')}"
-    listing = explain_listing(known, width=width.cells, is_wide=width.is_wide)
-    return replace(listing, notes=("", more) if others else ())
+        return fetch_group_listing(subject, error, width)
+    if isinstance(explanation, ActorExplanation):
+        return build_actor_listing(explanation, width=width.width, is_wide=width.is_wide)
+    more = (
+        f"{other_problems} more {'problem' if other_problems == 1 else 'problems'}: {format_advised_command('status')}"
+    )
+    listing = build_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
+    return replace(listing, remarks=("", more) if other_problems else ())
 
 
-def group_list(who: str, error: QuaestorError, width: Width = Width()) -> ShownList[Event]:
+def fetch_group_listing(
+    subject: str, error: QuaestorError, width: ExplainLayout = ExplainLayout()
+) -> OutputListing[Event]:
     """Return the screen of a group of services, or of one of its members.
 
     Args:
-        who: `shop`, or `shop/server_a`.
+        subject: `shop`, or `shop/server_a`.
         error: why no cluster has anything of that name.
-        width: the room for it.
+        width: the layout of the screen.
 
     Raises:
         QuaestorError: no group has it either.
     """
-    if not (groups := ask_groups()):
+    if not (groups := fetch_groups()):
         raise error
-    from quaestor_actors.operations.views.explain_group import group_listing
+    from quaestor_actors.operations.views.explain_group import build_group_listing
 
-    return group_listing(_find_group(who, groups, error), width=width.cells, is_wide=width.is_wide)
+    return build_group_listing(_find_group(subject, groups, error), width=width.width, is_wide=width.is_wide)
 
 
-def _find_service(directory: Path, who: str) -> ExplainedService | None:
+def _find_service(directory: Path, subject: str) -> ServiceExplanation | None:
     """Return what is known of a service; None: it has no location, and no xDS client follows it."""
-    from quaestor_actors.core.xds.names import resource_name
-    from quaestor_actors.operations.queries.registry import ask_contents
-    from quaestor_actors.operations.queries.xds_clients import ask_xds_clients
-    from quaestor_actors.operations.views.explain_service import ExplainedService
+    from quaestor_actors.core.xds.names import build_resource_name
+    from quaestor_actors.operations.queries.registry import fetch_registry_contents
+    from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
+    from quaestor_actors.operations.views.explain_service import ServiceExplanation
 
-    found = ask_contents(directory).entries
-    services = [resource_name(each.location.scope, each.location.service_name) for each in found]
-    entries = tuple(each for each, service in zip(found, services, strict=True) if service == who)
-    shown = fetch_status_in(directory)
-    clients = ask_xds_clients(directory, shown, (who,)).rows
+    found = fetch_registry_contents(directory).entries
+    services = [build_resource_name(each.location.scope, each.location.service_name) for each in found]
+    entries = tuple(each for each, service in zip(found, services, strict=True) if service == subject)
+    status = fetch_cluster_status(directory)
+    clients = fetch_xds_clients(directory, status, (subject,)).rows
     if not entries and not clients:
         return None
-    loads = [load for of_host in add_loads(directory, shown).loads.values() for load in of_host]
+    loads = [load for of_host in add_loads(directory, status).loads.values() for load in of_host]
     # A load has no scope, and a server may have services of several names.
     names = {entry.location.service_name for entry in entries}
-    return ExplainedService(
+    return ServiceExplanation(
         cluster=directory.name,
-        service=who,
+        service=subject,
         entries=entries,
         loads={load.address: load for load in loads if load.service in names},
         clients=clients,
-        events=tuple(reversed(ClusterEvents(logs_in(directory)).added([who], count=EVENTS))),
+        events=tuple(
+            reversed(ClusterEvents(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH))
+        ),
         now=time.time(),
-        similar=None if entries else nearest(who, services),
+        similar_service=None if entries else find_nearest_name(subject, services),
     )
 
 
-def _find_group(who: str, groups: Sequence[GroupView], error: QuaestorError) -> ExplainedGroup:
+def _find_group(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
     """Return what is known of a group, or of one of its members.
 
     Args:
-        who: `shop`, or `shop/server_a`.
+        subject: `shop`, or `shop/server_a`.
         groups: those that services here have joined.
         error: why no cluster has anything of that name.
 
@@ -147,112 +169,122 @@ def _find_group(who: str, groups: Sequence[GroupView], error: QuaestorError) -> 
         QuaestorError: no group has it either.
     """
     from quaestor_actors.operations.queries.group_events import GroupEvents
-    from quaestor_actors.operations.views.explain_group import ExplainedGroup, concerns
+    from quaestor_actors.operations.views.explain_group import GroupExplanation, is_relevant_event
 
-    name = who.removesuffix("/*")
+    name = subject.removesuffix("/*")
     for group in groups:
         # `quaestor status` shows a member with its machine.
         own = name.removeprefix(f"{group.group}/")
         peer = next((each for each in group.peers if own != name and own in {each.identifier, each.name}), None)
         if peer is not None or group.group == name:
-            found = [each for each in GroupEvents().added([group.group]) if concerns(each, group, peer)]
-            return ExplainedGroup(group=group, peer=peer, events=tuple(found[: -EVENTS - 1 : -1]), now=time.time())
+            found = [each for each in GroupEvents().read_new([group.group]) if is_relevant_event(each, group, peer)]
+            return GroupExplanation(
+                group=group, peer=peer, events=tuple(found[: -EVENTS_TO_FETCH - 1 : -1]), now=time.time()
+            )
     there = ", ".join(dict.fromkeys(each.group for each in groups))
     raise type(error)(f"{error}; no group has it either: there are {there}") from error
 
 
-def find_out(directory: Path, who: str) -> Explained | ExplainedActor:
+def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | ActorExplanation:
     """Return what is known of a member, an agent or an actor of a running cluster.
 
     Args:
         directory: the cluster's runtime directory.
-        who: `Worker/2@a3`; without a host, the member on this host, or else the only one of that name.
+        subject: `Worker/2@a3`; without a host, the member on this host, or else the only one of that name.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
         ConflictError: it has nothing of that name, or several other hosts have one.
         OperationError: the host has never answered.
     """
-    shown = fetch_with_loads(directory)
-    who, host = _choose(hosts_of(shown), who, shown.own_host)
+    status = fetch_status_with_loads(directory)
+    subject, host = _choose_host(index_hosts_by_name(status), subject, status.own_host)
     if host.tree is None:
-        raise OperationError(f"nothing is known of {why_not(host)}")
-    who = _spelled(host.tree, who)
-    known = _explained(host.tree, who)
-    who = known.member.member if isinstance(known, Explained) and known.member is not None else who
-    if isinstance(known, Explained) and host.tree.xds_address is not None:
-        known = replace(known, clients=_rejecting_clients(directory, known, shown))
+        raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
+    subject = _match_spelling(host.tree, subject)
+    explanation = _build_explanation(host.tree, subject)
+    subject = (
+        explanation.member.member
+        if isinstance(explanation, MemberExplanation) and explanation.member is not None
+        else subject
+    )
+    if isinstance(explanation, MemberExplanation) and host.tree.xds_address is not None:
+        explanation = replace(explanation, rejecting_clients=_find_rejecting_clients(directory, explanation, status))
     if host.name:
-        known = replace(known, host=host)
-    if host.name == shown.own_host:
-        return _with_own_records(directory, known, who)
-    return _with_records_of(directory, host.name, known, who) if host.is_current else known
+        explanation = replace(explanation, host=host)
+    if host.name == status.own_host:
+        return _add_local_records(directory, explanation, subject)
+    return _add_remote_records(directory, host.name, explanation, subject) if host.is_current else explanation
 
 
-def _rejecting_clients(directory: Path, known: Explained, shown: ClusterStatus) -> tuple[XdsClientRow, ...]:
+def _find_rejecting_clients(
+    directory: Path, explanation: MemberExplanation, status: ClusterStatus
+) -> tuple[XdsClientRow, ...]:
     """Return the xDS clients that reject something about the services of a member, or of all members of an agent."""
     # Most clusters serve no xDS.
-    from quaestor_actors.operations.queries.xds_clients import ask_xds_clients
+    from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
 
-    members = known.members if known.member is None else (known.member,)
+    members = explanation.members if explanation.member is None else (explanation.member,)
     about = [join_address(each.host, each.port) for each in members if each.port is not None]
-    found = ask_xds_clients(directory, shown, about).rows if about else ()
+    found = fetch_xds_clients(directory, status, about).rows if about else ()
     return tuple(row for row in found if row.client.rejections)
 
 
-def _choose(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
-    """Return the name without a host, and the host."""
-    who, name = split(text, hosts)
+def _choose_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
+    """Return the name without its host suffix, and the host on which to explain it."""
+    subject, name = split_selector(text, hosts)
     if name is not None:
         if name not in hosts:
             raise ConflictError(f"there is no host {name!r}; there are {', '.join(hosts)}")
-        return who, hosts[name]
-    found = [host for host in hosts.values() if host.tree is not None and _has(host.tree, who)]
+        return subject, hosts[name]
+    found = [host for host in hosts.values() if host.tree is not None and _has_subject(host.tree, subject)]
     if hosts[own] in found or not found:
-        return who, hosts[own]
+        return subject, hosts[own]
     if len(found) > 1:
-        names = " or ".join(f"{who}@{host.name}" for host in found)
-        raise ConflictError(f"{who!r} is on several hosts: write {names}")
-    return who, found[0]
+        names = " or ".join(f"{subject}@{host.name}" for host in found)
+        raise ConflictError(f"{subject!r} is on several hosts: write {names}")
+    return subject, found[0]
 
 
-def _spelled(tree: TreeView, who: str) -> str:
+def _match_spelling(tree: TreeView, subject: str) -> str:
     """Return a name as the tree spells it: upper and lower case do not matter where only one name is alike."""
     agents = [agent.agent for agent in tree.agents]
     actors = [actor.name for actor in tree.actors]
     names = [*agents, *(member.member for member in tree.members), *actors]
-    return spelled(who, [*names, *(name.removeprefix("actor/") for name in actors)])
+    return match_spelling(subject, [*names, *(name.removeprefix("actor/") for name in actors)])
 
 
-def _has(tree: TreeView, who: str) -> bool:
-    who = _spelled(tree, who)
-    is_agent = _agent_of(tree, who.removesuffix("/*")) is not None
-    return is_agent or any(each.member == who for each in tree.members) or actor_of(tree, who) is not None
+def _has_subject(tree: TreeView, subject: str) -> bool:
+    subject = _match_spelling(tree, subject)
+    is_agent = _find_agent(tree, subject.removesuffix("/*")) is not None
+    return is_agent or any(each.member == subject for each in tree.members) or find_actor(tree, subject) is not None
 
 
-def _explained(tree: TreeView, who: str) -> Explained | ExplainedActor:
+def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | ActorExplanation:
     """Return what the tree of a host shows of a member, an agent or an actor.
 
     Raises:
         ConflictError: there is nothing of that name.
     """
     # A job is its only member.
-    member = next((each for each in tree.members if each.member in ((who, f"{who}/1") if each.job else (who,))), None)
-    agent = _agent_of(tree, who.removesuffix("/*") if member is None else member.member.rpartition("/")[0])
-    if agent is None and (actor := actor_of(tree, who)) is not None:
-        return ExplainedActor(cluster=tree.cluster, actor=actor, events=(), now=time.time())
+    member = next(
+        (each for each in tree.members if each.member in ((subject, f"{subject}/1") if each.job else (subject,))), None
+    )
+    agent = _find_agent(tree, subject.removesuffix("/*") if member is None else member.member.rpartition("/")[0])
+    if agent is None and (actor := find_actor(tree, subject)) is not None:
+        return ActorExplanation(cluster=tree.cluster, actor=actor, events=(), now=time.time())
     if agent is None:
         actors = [each.name.removeprefix("actor/") for each in tree.actors if each.name.startswith("actor/")]
-        names = [each.member for each in members_in_order(tree)]
-        there = instead_of(who, names, [*(each.agent for each in tree.agents), *actors])
-        raise ConflictError(f"the cluster {tree.cluster!r} has no member {who!r}. {there}")
-    return Explained(
+        names = [each.member for each in sort_members(tree)]
+        there = suggest_names(subject, names, [*(each.agent for each in tree.agents), *actors])
+        raise ConflictError(f"the cluster {tree.cluster!r} has no member {subject!r}. {there}")
+    return MemberExplanation(
         cluster=tree.cluster,
         agent=agent,
         member=member,
-        members=tuple(each for each in members_in_order(tree) if each.member.rpartition("/")[0] == agent.agent),
+        members=tuple(each for each in sort_members(tree) if each.member.rpartition("/")[0] == agent.agent),
         supervisor=next((each for each in tree.actors if each.name == f"agent/{agent.agent}"), None),
-        started=None,
+        process_started_at=None,
         events=(),
         output=(),
         output_path=None,
@@ -261,53 +293,59 @@ def _explained(tree: TreeView, who: str) -> Explained | ExplainedActor:
     )
 
 
-def _with_own_records(directory: Path, known: Explained | ExplainedActor, who: str) -> Explained | ExplainedActor:
-    """Add what the files and the processes of this machine show."""
+def _add_local_records(
+    directory: Path, explanation: MemberExplanation | ActorExplanation, subject: str
+) -> MemberExplanation | ActorExplanation:
+    """Add the events, the output and the start time from this machine's files and processes."""
     try:
-        logs = logs_in(directory)
+        logs = require_log_directory(directory)
     except UnresponsiveError as error:
-        remark(f"events and output are missing: {error}")
-        return known
-    found = ClusterEvents(logs).added([who], count=EVENTS)
-    if isinstance(known, ExplainedActor):
-        return replace(known, events=tuple(reversed(found)))
-    member = known.member
-    path = None if member is None else log_paths(logs).get(who)
+        emit_remark(f"events and output are missing: {error}")
+        return explanation
+    found = ClusterEvents(logs).read_new_events([subject], count=EVENTS_TO_FETCH)
+    if isinstance(explanation, ActorExplanation):
+        return replace(explanation, events=tuple(reversed(found)))
+    member = explanation.member
+    path = None if member is None else find_log_paths(logs).get(subject)
     return replace(
-        known,
-        started=None if member is None else _started(member),
+        explanation,
+        process_started_at=None if member is None else _read_start_time(member),
         events=tuple(reversed(found)),
-        output=() if path is None else _shown_lines(last_lines(path, LINES), directory),
+        output=() if path is None else _decode_and_mask_lines(read_last_lines(path, OUTPUT_LINES_TO_FETCH), directory),
         output_path=None if path is None else str(path),
     )
 
 
-def _with_records_of(
-    directory: Path, host: str, known: Explained | ExplainedActor, who: str
-) -> Explained | ExplainedActor:
-    """Add what the files of another host show."""
+def _add_remote_records(
+    directory: Path, host: str, explanation: MemberExplanation | ActorExplanation, subject: str
+) -> MemberExplanation | ActorExplanation:
+    """Add the events and the output from another host's files."""
     # Explaining a member of this host does not need this.
     from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 
-    _, events = ask_hosts(directory, {host: EventsRequest(request_id="", selectors=(who,), count=EVENTS)})
+    _, events = ask_hosts(directory, {host: EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH)})
     if isinstance(reply := events.get(host), EventsReply):
-        known = replace(known, events=tuple(reversed(reply.events)))
-    if isinstance(known, ExplainedActor) or known.member is None:
-        return known
-    _, outputs = ask_hosts(directory, {host: OutputRequest(request_id="", selectors=(who,), count=LINES)})
+        explanation = replace(explanation, events=tuple(reversed(reply.events)))
+    if isinstance(explanation, ActorExplanation) or explanation.member is None:
+        return explanation
+    _, outputs = ask_hosts(
+        directory, {host: OutputRequest(request_id="", selectors=(subject,), count=OUTPUT_LINES_TO_FETCH)}
+    )
     if isinstance(reply := outputs.get(host), OutputReply) and reply.outputs:
         (output,) = reply.outputs
-        known = replace(known, output=_shown_lines(output.lines, directory), output_path=f"{output.path} on {host}")
-    return known
+        explanation = replace(
+            explanation, output=_decode_and_mask_lines(output.lines, directory), output_path=f"{output.path} on {host}"
+        )
+    return explanation
 
 
-def _agent_of(tree: TreeView, agent_type: str) -> AgentView | None:
+def _find_agent(tree: TreeView, agent_type: str) -> AgentView | None:
     """Return an agent by its type."""
     return next((each for each in tree.agents if each.agent == agent_type), None)
 
 
-def _started(member: MemberView) -> float | None:
-    ticks = None if member.pid is None else proc_stat.start_ticks(member.pid)
+def _read_start_time(member: MemberView) -> float | None:
+    ticks = None if member.pid is None else proc_stat.read_start_ticks(member.pid)
     if ticks is None:
         return None
     # The kernel counts from the boot, and includes the time that the machine slept.
@@ -315,11 +353,11 @@ def _started(member: MemberView) -> float | None:
     return time.time() - (time.clock_gettime(time.CLOCK_BOOTTIME) - since_boot_s)
 
 
-def _shown_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
-    """Return lines that a member has written, ready to be shown: people paste an explanation into tickets."""
+def _decode_and_mask_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
+    """Decode a member's output and mask the secrets in it, as people paste explanations into tickets."""
     texts = [line.decode(errors="replace") for line in lines]
-    if secrets := kept_secrets.values_in(directory):
-        from quaestor_actors.core.secrets.masking import without_values
+    if secrets := kept_secrets.read_secret_values(directory):
+        from quaestor_actors.core.secrets.masking import mask_secrets
 
-        texts = [without_values(text, secrets) for text in texts]
+        texts = [mask_secrets(text, secrets) for text in texts]
     return tuple(text.expandtabs() for text in texts)

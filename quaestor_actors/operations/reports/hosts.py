@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quaestor_actors.operations.queries.hosts import fetch_every_host, own_host
-from quaestor_actors.operations.views.hosts import HostRow, hosts_listing, no_hosts_listing
-from quaestor_actors.operations.views.listing import ShownList
+from quaestor_actors.operations.queries.hosts import fetch_status_of_all_hosts, read_own_host_name
+from quaestor_actors.operations.views.hosts import HostRow, build_empty_hosts_listing, build_hosts_listing
+from quaestor_actors.operations.views.listing import OutputListing
 
 
-def hosts_list(directory: Path) -> ShownList[HostRow]:
+def fetch_hosts_listing(directory: Path) -> OutputListing[HostRow]:
     """Return the list of `quaestor hosts`.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
     """
-    return hosts_listing(fetch_every_host(directory)) if own_host(directory) else no_hosts_listing(directory.name)
+    return (
+        build_hosts_listing(fetch_status_of_all_hosts(directory))
+        if read_own_host_name(directory)
+        else build_empty_hosts_listing(directory.name)
+    )

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import time
 
-from quaestor_actors.core.hosts.selector import spelled
+from quaestor_actors.core.hosts.selector import match_spelling
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.peers import ask_shown
-from quaestor_actors.operations.views.listing import ShownList
-from quaestor_actors.operations.views.peers import PeerRow, groups_of, peers_listing
-from quaestor_actors.operations.views.peers_etcd import stores_of
+from quaestor_actors.operations.queries.peers import fetch_daemon_status
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.peers import PeerRow, build_peers_listing, parse_groups
+from quaestor_actors.operations.views.peers_etcd import parse_stores
 
-NO_MEMBER = "no service of this user here has joined a group"
-HOW = "a Python service joins with quaestor_actors.cluster.Cluster('GROUP')"
+NO_MEMBER_REMARK = "no service of this user here has joined a group"
+HOW_TO_JOIN_REMARK = "a Python service joins with quaestor_actors.cluster.Cluster('GROUP')"
 
 
-def peers_list(name: str | None) -> ShownList[PeerRow]:
+def fetch_peers_listing(name: str | None) -> OutputListing[PeerRow]:
     """Return the list of `quaestor peers`.
 
     Args:
@@ -26,13 +26,15 @@ def peers_list(name: str | None) -> ShownList[PeerRow]:
         OperationError: it belongs to another user.
         ConflictError: there is no such group.
     """
-    answer = ask_shown() or {"stores": []}
-    groups, stores = groups_of(answer), stores_of(answer)
+    answer = fetch_daemon_status() or {"stores": []}
+    groups, stores = parse_groups(answer), parse_stores(answer)
     names = list(dict.fromkeys(each.group for each in groups))
-    wanted = None if name is None else spelled(name, names)
-    shown = [each for each in groups if wanted in {None, each.group}]
-    if name is not None and not shown:
-        there = f"there are {', '.join(names)}" if names else NO_MEMBER
+    wanted = None if name is None else match_spelling(name, names)
+    selected_groups = [each for each in groups if wanted in {None, each.group}]
+    if name is not None and not selected_groups:
+        there = f"there are {', '.join(names)}" if names else NO_MEMBER_REMARK
         raise ConflictError(f"there is no group {name!r} here; {there}")
-    has_members = bool(shown) or any(each.waiting for each in stores)
-    return peers_listing(shown, stores, now=time.time(), notes=() if has_members else (NO_MEMBER, HOW))
+    has_members = bool(selected_groups) or any(each.waiting_members for each in stores)
+    return build_peers_listing(
+        selected_groups, stores, now=time.time(), remarks=() if has_members else (NO_MEMBER_REMARK, HOW_TO_JOIN_REMARK)
+    )

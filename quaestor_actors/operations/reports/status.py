@@ -9,34 +9,41 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.operations.queries.disks import disk_lines
-from quaestor_actors.operations.queries.hosts import hosts_of
-from quaestor_actors.operations.queries.peers import ask_shown
-from quaestor_actors.operations.queries.restart_due import REPLACED, describe_restart, is_restart_due
-from quaestor_actors.operations.views.listing import ShownList, document_of
-from quaestor_actors.operations.views.status import ClusterStatus, status_listing
-from quaestor_actors.transport.running_clusters import left_beside
+from quaestor_actors.operations.queries.disks import describe_disk_errors
+from quaestor_actors.operations.queries.hosts import index_hosts_by_name
+from quaestor_actors.operations.queries.peers import fetch_daemon_status
+from quaestor_actors.operations.queries.restart_due import CODE_REPLACED_MESSAGE, describe_restart, is_restart_due
+from quaestor_actors.operations.views.listing import OutputListing, resolve_document
+from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing
+from quaestor_actors.transport.running_clusters import find_all_orphans
 
 
-def status_list(directory: Path, shown: ClusterStatus, *, width: int | None = None) -> ShownList[Any]:
+def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int | None = None) -> OutputListing[Any]:
     """Return the list of `quaestor status`.
 
     Args:
         directory: the cluster's runtime directory.
-        shown: its status, or a part of that.
+        status: its status, or a part of that.
         width: of the terminal, for the lines that compare canaries; None: they are as long as they need.
     """
-    listing = status_listing(shown)
-    compared, canary = _canary(directory, shown, width)
-    lines, documents = ((), []) if shown.selectors else _groups()
-    notes, without_cluster = ((), []) if shown.selectors else _left_members()
+    listing = build_status_listing(status)
+    compared, canary = _compare_canaries(directory, status, width)
+    lines, documents = ((), []) if status.selectors else _describe_groups()
+    orphan_lines, without_cluster = ((), []) if status.selectors else _describe_orphans()
     is_due = is_restart_due(directory)
-    restart = (f"restart due: {REPLACED}; {describe_restart(directory)}",) if is_due else ()
+    restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_restart(directory)}",) if is_due else ()
     return replace(
         listing,
-        head=(*listing.head, *disk_lines(directory), *restart, *lines, *notes, *compared),
+        header_lines=(
+            *listing.header_lines,
+            *describe_disk_errors(directory),
+            *restart,
+            *lines,
+            *orphan_lines,
+            *compared,
+        ),
         document=lambda: {
-            **document_of(listing),
+            **resolve_document(listing),
             "canary": canary,
             "groups": documents,
             "without_cluster": without_cluster,
@@ -45,45 +52,50 @@ def status_list(directory: Path, shown: ClusterStatus, *, width: int | None = No
     )
 
 
-def _canary(directory: Path, shown: ClusterStatus, width: int | None) -> tuple[tuple[str, ...], list[dict[str, Any]]]:
+def _compare_canaries(
+    directory: Path, status: ClusterStatus, width: int | None
+) -> tuple[tuple[str, ...], list[dict[str, Any]]]:
     """Return the lines that compare canaries with the other members, and the same as plain data."""
-    trees = (host.tree for host in hosts_of(shown).values() if host.is_current)
+    trees = (host.tree for host in index_hosts_by_name(status).values() if host.is_current)
     if not any(tree is not None and tree.change is not None and tree.change.canary for tree in trees):
         return (), []
     # There is seldom a canary.
-    from quaestor_actors.operations.queries.canary import compare
-    from quaestor_actors.operations.views.canary import side_documents, side_lines
+    from quaestor_actors.operations.queries.canary import compare_canary_members
+    from quaestor_actors.operations.views.canary import build_side_documents, format_side_table
 
-    if not (found := compare(directory, shown)):
+    if not (found := compare_canary_members(directory, status)):
         # It has just begun, or no agent has changed.
         return (), []
-    return ("", *side_lines(found, None if width is None else width - 1)), side_documents(found)
+    return ("", *format_side_table(found, None if width is None else width - 1)), build_side_documents(found)
 
 
-def _groups() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
+def _describe_groups() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
     """Return the lines about the groups that services here have joined, and the same as plain data."""
     try:
-        shown = ask_shown()
+        reply = fetch_daemon_status()
     except QuaestorError as error:
         return (f"groups: {error}",), []
-    if shown is None:
+    if reply is None:
         return (), []
     # Without a peers daemon, nothing more is imported.
-    from quaestor_actors.operations.views.peers import group_document, group_lines, groups_of
-    from quaestor_actors.operations.views.peers_etcd import stores_of
+    from quaestor_actors.operations.views.peers import build_group_document, format_group_lines, parse_groups
+    from quaestor_actors.operations.views.peers_etcd import parse_stores
 
-    groups, now = groups_of(shown), time.time()
-    return group_lines(groups, stores_of(shown), now), [group_document(each, now) for each in groups]
+    groups, now = parse_groups(reply), time.time()
+    return format_group_lines(groups, parse_stores(reply), now), [build_group_document(each, now) for each in groups]
 
 
-def _left_members() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
-    """Return the lines about members that run on although their cluster has ended, and the same as plain data."""
-    if not (left := left_beside(os.environ)):
+def _describe_orphans() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
+    """Return the lines about members that outlive their stopped cluster, and the same as plain data."""
+    if not (left := find_all_orphans(os.environ)):
         return (), []
     # There are seldom any.
-    from quaestor_actors.core.diagnosis.problems import run_on
+    from quaestor_actors.core.diagnosis.problems import describe_leftover_members
 
-    lines = tuple(f"cluster {cluster} has stopped: {run_on(members, cluster)}" for cluster, members in left.items())
+    lines = tuple(
+        f"cluster {cluster} has stopped: {describe_leftover_members(members, cluster)}"
+        for cluster, members in left.items()
+    )
     return lines, [
         {"cluster": cluster, "member": member, "pid": pid}
         for cluster, members in left.items()

@@ -1,4 +1,4 @@
-"""One page of `quaestor top`: the members and their use of the machine, troubled members first."""
+"""One page of `quaestor top`: the members and their use of the machine, those with problems first."""
 
 from __future__ import annotations
 
@@ -6,25 +6,25 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from quaestor_actors.operations.queries.hosts import fetch_status_in
+from quaestor_actors.operations.queries.hosts import fetch_cluster_status
 from quaestor_actors.operations.queries.loads import add_loads
-from quaestor_actors.operations.queries.measurements import Measurements
-from quaestor_actors.operations.queries.selection import only
-from quaestor_actors.operations.views.listing import ShownList
-from quaestor_actors.operations.views.top import TopRow, top_listing
+from quaestor_actors.operations.queries.measurements import UsageSampler
+from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.top import TopRow, build_top_listing
 
-PERIOD_S = 0.5
-"""The page shows the processor time of this period."""
+CPU_SAMPLE_PERIOD_S = 0.5
+"""The seconds over which the page's CPU use is measured."""
 
 
-def top_list(directory: Path, selectors: Sequence[str]) -> ShownList[TopRow]:
+def fetch_top_listing(directory: Path, selectors: Sequence[str]) -> OutputListing[TopRow]:
     """Return one page, after a measurement.
 
     Raises:
-        NotRunningError: the cluster has ended, or does not answer.
+        NotRunningError: the cluster has stopped, or does not answer.
         ConflictError: a selector names no member and no agent.
     """
-    shown, measurements = only(fetch_status_in(directory), selectors), Measurements()
-    measurements.begin(shown)
-    time.sleep(PERIOD_S)
-    return top_listing(add_loads(directory, shown), measurements.measure(shown))
+    status, measurements = restrict_status(fetch_cluster_status(directory), selectors), UsageSampler()
+    measurements.record_baseline(status)
+    time.sleep(CPU_SAMPLE_PERIOD_S)
+    return build_top_listing(add_loads(directory, status), measurements.measure(status))

@@ -6,52 +6,52 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, loads_of_members
-from quaestor_actors.core.agent.rolling import CHANGED
+from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, map_loads_to_members
+from quaestor_actors.core.agent.rolling import CHANGED_REASON
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.hosts.selector import named
-from quaestor_actors.operations.views.listing import Column, Tier, table_lines
-from quaestor_actors.operations.views.status import errors_column, members_in_order
-from quaestor_actors.operations.views.text import NOTHING
-from quaestor_actors.operations.views.top import decimal
+from quaestor_actors.core.hosts.selector import format_member_list
+from quaestor_actors.operations.views.listing import Column, TableTier, render_table
+from quaestor_actors.operations.views.status import build_errors_column, sort_members
+from quaestor_actors.operations.views.text import NO_VALUE
+from quaestor_actors.operations.views.top import format_decimal
 
-_STARTS = frozenset({"starting", "successor starting"})
-_BEGINNINGS = frozenset({"starting", "serving"})
-"""The state in which a member takes on a configuration: with a new start, or with a successor that serves already."""
-_FORMER = "former "
+_STARTING_STATES = frozenset({"starting", "successor starting"})
+_FIRST_STATES = frozenset({"starting", "serving"})
+"""The states in which a member first has a configuration: a new start, or a successor that already serves."""
+_PREVIOUS_PREFIX = "former "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Side:
+class CanarySide:
     """The members of an agent that have the same configuration, while a canary runs."""
 
     agent: str
     host: str
-    """Empty if the cluster has a single host."""
-    number: int
-    """Of the configuration."""
+    """The name of the host; empty if the cluster has a single host."""
+    configuration_number: int
+    """The number of the configuration that these members have."""
     is_canary: bool
     members: tuple[str, ...]
-    serving: int
+    serving_count: int
     failures: int
-    """Unexpected ends since the canary began."""
+    """The number of unexpected exits since the canary began."""
     restarts: int
-    """New processes of these members since then, but not the first one with the configuration of the canary."""
+    """The number of restarts since the canary began, without the one that applied the canary."""
     load: float | None
-    """The mean of those members that the balancer offers; None: it offers none."""
+    """The mean load of the members that the balancer offers; None if it offers none."""
     error_rate: float | None
-    """The mean of those members that have had calls lately; None: none has."""
+    """The mean error rate of the members that had calls recently; None if none had any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Count:
+class _FailureCounts:
     failures: int = 0
     restarts: int = 0
 
 
-def sides(
+def build_canary_sides(
     trees: Mapping[str, TreeView], events: Mapping[str, Sequence[Event]], loads: Mapping[str, Sequence[LoadView]]
-) -> list[Side]:
+) -> list[CanarySide]:
     """Return both sides of each agent that the canary changes, the last good configuration first.
 
     Args:
@@ -60,7 +60,7 @@ def sides(
         loads: known to the balancer of each host, by host.
     """
     return [
-        _side(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)
+        _build_side(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)
         for host, tree in trees.items()
         if tree.change is not None and tree.change.canary
         for agent in tree.agents
@@ -69,7 +69,7 @@ def sides(
     ]
 
 
-def _side(
+def _build_side(
     tree: TreeView,
     agent: str,
     host: str,
@@ -77,82 +77,89 @@ def _side(
     loads: Sequence[LoadView],
     *,
     is_canary: bool,
-) -> Side:
+) -> CanarySide:
     assert tree.change is not None  # noqa: S101 - a canary runs
-    members = [each for each in members_in_order(tree) if _agent_of(each) == agent and each.is_changed == is_canary]
-    counts = [_count(each, events) for each in members]
-    return Side(
+    members = [each for each in sort_members(tree) if _get_agent_name(each) == agent and each.is_changed == is_canary]
+    counts = [_count_failures_and_restarts(each, events) for each in members]
+    return CanarySide(
         agent=agent,
         host=host,
-        number=tree.change.number if is_canary else tree.change.former or 0,
+        configuration_number=tree.change.number if is_canary else tree.change.former or 0,
         is_canary=is_canary,
         members=tuple(each.member for each in members),
-        serving=sum(each.state == "serving" for each in members),
+        serving_count=sum(each.state == "serving" for each in members),
         failures=sum(each.failures for each in counts),
         restarts=sum(each.restarts for each in counts),
-        load=_mean(list(loads_of_members(members, loads).values())),
-        error_rate=_mean([each.error_rate for each in members if each.error_rate is not None]),
+        load=_compute_mean(list(map_loads_to_members(members, loads).values())),
+        error_rate=_compute_mean([each.error_rate for each in members if each.error_rate is not None]),
     )
 
 
-def _mean(values: Sequence[float]) -> float | None:
+def _compute_mean(values: Sequence[float]) -> float | None:
     return sum(values) / len(values) if values else None
 
 
-def _agent_of(member: MemberView) -> str:
+def _get_agent_name(member: MemberView) -> str:
     return member.member.rpartition("/")[0]
 
 
-def _count(member: MemberView, events: Sequence[Event]) -> _Count:
-    """Return what has happened to a member with its present configuration."""
-    # The end of a process that another one has followed is no event of the member itself.
-    own = [event for event in events if event.subject == member.member and not event.after.startswith(_FORMER)]
+def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) -> _FailureCounts:
+    """Count the failures and restarts that a member has had with its current configuration."""
+    # The exit of a process that a successor has replaced is no event of the member itself.
+    own = [event for event in events if event.subject == member.member and not event.after.startswith(_PREVIOUS_PREFIX)]
     if member.is_changed:
-        taken_on = (at for at, event in enumerate(own) if event.reason == CHANGED and event.after in _BEGINNINGS)
+        taken_on = (
+            at for at, event in enumerate(own) if event.reason == CHANGED_REASON and event.after in _FIRST_STATES
+        )
         own = own[next(taken_on, -1) + 1 :]
     # The end of a process and the start of the next one may be one event.
-    return _Count(
+    return _FailureCounts(
         failures=sum(event.failed is True for event in own),
-        restarts=sum(event.after in _STARTS and event.reason != CHANGED and bool(event.restarts) for event in own),
+        restarts=sum(
+            event.after in _STARTING_STATES and event.reason != CHANGED_REASON and bool(event.restarts) for event in own
+        ),
     )
 
 
-def side_lines(found: Sequence[Side], width: int | None) -> list[str]:
+def format_side_table(sides_to_show: Sequence[CanarySide], width: int | None) -> list[str]:
     """Return both sides as a table that fits a terminal."""
-    return table_lines(_COLUMNS, found, width=width, has_colours=False)
+    return render_table(_COLUMNS, sides_to_show, width=width, has_colours=False)
 
 
-def side_documents(found: Iterable[Side]) -> list[dict[str, Any]]:
+def build_side_documents(sides_to_show: Iterable[CanarySide]) -> list[dict[str, Any]]:
     """Return both sides as plain data."""
     return [
         {
             "agent": each.agent,
             "cluster_host": each.host or None,
-            "configuration": each.number,
+            "configuration": each.configuration_number,
             "is_canary": each.is_canary,
             "members": list(each.members),
-            "serving": each.serving,
+            "serving": each.serving_count,
             "failures": each.failures,
             "restarts": each.restarts,
             "load": each.load,
             "error_rate": each.error_rate,
         }
-        for each in found
+        for each in sides_to_show
     ]
 
 
-_COLUMNS: tuple[Column[Side], ...] = (
-    Column(title="CONFIGURATION", text=lambda one: f"{one.number} canary" if one.is_canary else str(one.number)),
-    Column(title="HOST", text=lambda one: one.host or NOTHING, is_telling=lambda one: bool(one.host)),
-    Column(title="SERVING", text=lambda one: f"{one.serving}/{len(one.members)}", tier=Tier.SMALL),
+_COLUMNS: tuple[Column[CanarySide], ...] = (
+    Column(
+        title="CONFIGURATION",
+        text=lambda one: f"{one.configuration_number} canary" if one.is_canary else str(one.configuration_number),
+    ),
+    Column(title="HOST", text=lambda one: one.host or NO_VALUE, is_informative=lambda one: bool(one.host)),
+    Column(title="SERVING", text=lambda one: f"{one.serving_count}/{len(one.members)}", tier=TableTier.SMALL),
     Column(title="FAILURES", text=lambda one: str(one.failures)),
-    Column(title="RESTARTS", text=lambda one: str(one.restarts), tier=Tier.SMALL),
-    Column(title="LOAD", text=lambda one: decimal(one.load)),
-    replace(errors_column(lambda one: one.error_rate), tier=Tier.MINI, is_telling=None),
+    Column(title="RESTARTS", text=lambda one: str(one.restarts), tier=TableTier.SMALL),
+    Column(title="LOAD", text=lambda one: format_decimal(one.load)),
+    replace(build_errors_column(lambda one: one.error_rate), tier=TableTier.MINI, is_informative=None),
     Column(
         title="MEMBERS",
-        text=lambda one: named(one.members) if one.members else f"none of {one.agent}",
-        takes_rest=True,
-        tier=Tier.SMALL,
+        text=lambda one: format_member_list(one.members) if one.members else f"none of {one.agent}",
+        is_flexible=True,
+        tier=TableTier.SMALL,
     ),
 )

@@ -1,4 +1,4 @@
-"""How the last configuration of a host has turned out, for people: pure functions.
+"""Describes the outcome of a host's last configuration change, for people: pure functions.
 
 A configuration that is in force on all members needs no words.
 """
@@ -11,72 +11,74 @@ from math import ceil
 from typing import Any
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.views.text import age, moment
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.views.text import format_duration, format_timestamp
 
-ON_TRIAL = frozenset({"on_trial", "canary"})
-"""Results of a configuration that only some members may have."""
+TRIAL_RESULTS = frozenset({"on_trial", "canary"})
+"""The results of a configuration that only some members may have so far."""
 
 
-def change_lines(
+def format_change_lines(
     change: ConfigurationView | None,
     agents: Sequence[AgentView],
     now: float,
-    refused: Sequence[str] = (),
+    config_errors: Sequence[str] = (),
     *,
     is_elsewhere: bool = False,
 ) -> list[str]:
-    """Return a line on how the last configuration has turned out, and what to do; none if it is in force.
+    """Return a line on the outcome of the last configuration, with advice; none if it is in force.
 
     Args:
         change: the last configuration; None: the cluster has no files.
         agents: of the host.
         now: seconds since the epoch.
-        refused: what is wrong with its files, if they have faults.
+        config_errors: what is wrong with its files, if they have errors.
         is_elsewhere: it is another host, where the commands must be run.
     """
     there = "there " if is_elsewhere else ""
     trial = []
-    if change is not None and change.result in ON_TRIAL and change.former is not None:
-        trial = [_trial(change, agents, now, there)]
+    if change is not None and change.result in TRIAL_RESULTS and change.former is not None:
+        trial = [_describe_trial(change, agents, now, there)]
     if change is not None and change.result == "paused":
-        back = f"{there}`{quaestor('abort')}` brings back {change.former}"
-        return [f"{change.differs}; correct the files, or {back}", *refusal_lines(refused)]
-    if refused or change is None or not change.differs:
-        return [*trial, *refusal_lines(refused)]
-    return [*trial, f"{change.differs}; {there}`{quaestor('apply')}` tries the files as they are"]
+        back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
+        return [f"{change.differs}; correct the files, or {back}", *format_refusal_lines(config_errors)]
+    if config_errors or change is None or not change.differs:
+        return [*trial, *format_refusal_lines(config_errors)]
+    return [*trial, f"{change.differs}; {there}`{format_advised_command('apply')}` tries the files as they are"]
 
 
-def refusal_lines(refused: Sequence[str]) -> list[str]:
-    """Return a line on the first fault of the changed files; none if they have none."""
-    if not refused:
+def format_refusal_lines(config_errors: Sequence[str]) -> list[str]:
+    """Return a line on the first error in the changed files; none if they have no errors."""
+    if not config_errors:
         return []
-    first, *others = refused
-    more = f"; `{quaestor('check')}` names {len(others)} more" if others else ""
+    first, *others = config_errors
+    more = f"; `{format_advised_command('check')}` names {len(others)} more" if others else ""
     return [f"the changed configuration cannot be used, and the previous one stays in force: {first}{more}"]
 
 
-def _trial(change: ConfigurationView, agents: Sequence[AgentView], now: float, there: str) -> str:
-    """Return how far a trial is."""
+def _describe_trial(change: ConfigurationView, agents: Sequence[AgentView], now: float, there: str) -> str:
+    """Describe the progress of a trial."""
     what = "is a canary" if change.canary else "is on trial"
-    facts = "; ".join(filter(None, (change.step, how_far(agents), settling(agents, now))))
-    begun = f"configuration {change.number} {what} for {age(now - change.at)}{f': {facts}' if facts else ''}"
+    facts = "; ".join(filter(None, (change.step, describe_trial_progress(agents), describe_settle_time(agents, now))))
+    begun = (
+        f"configuration {change.number} {what} for {format_duration(now - change.at)}{f': {facts}' if facts else ''}"
+    )
     if not change.canary:
         return begun
-    back = f"`{quaestor('abort')}` brings back {change.former}"
-    return f"{begun}; {there}`{quaestor('promote')}` gives it to all, {back}"
+    back = f"`{format_advised_command('abort')}` brings back {change.former}"
+    return f"{begun}; {there}`{format_advised_command('promote')}` gives it to all, {back}"
 
 
-def how_far(agents: Iterable[AgentView]) -> str:
+def describe_trial_progress(agents: Iterable[AgentView]) -> str:
     """Return how many members of these agents have the configuration on trial: `1 of 4 members has it`.
 
     Empty if it changes none of them.
     """
-    affected, changed = trial_counts(agents)
+    affected, changed = count_trial_members(agents)
     return f"{changed} of {affected} members {'has' if changed == 1 else 'have'} it" if affected else ""
 
 
-def trial_counts(agents: Iterable[AgentView]) -> tuple[int, int]:
+def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
     """Return how many members of these agents the configuration on trial changes, and how many of them have it."""
     affected = changed = 0
     for agent in agents:
@@ -84,17 +86,17 @@ def trial_counts(agents: Iterable[AgentView]) -> tuple[int, int]:
     return affected, changed
 
 
-def first_settling(agents: Iterable[AgentView]) -> float | None:
+def find_first_settle_time(agents: Iterable[AgentView]) -> float | None:
     """Return when the first successor will have proven itself; None: it has, or does not serve yet."""
     return min((agent.settles_at for agent in agents if agent.settles_at is not None), default=None)
 
 
-def settling(agents: Iterable[AgentView], now: float) -> str:
-    """Return for how long the first successor has still to prove itself; empty if it has, or does not serve yet."""
-    settles_at = first_settling(agents)
+def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
+    """Say how long the first successor must still serve; empty if it is done, or is not serving yet."""
+    settles_at = find_first_settle_time(agents)
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
 
 
-def change_document(change: ConfigurationView | None) -> dict[str, Any] | None:
+def build_change_document(change: ConfigurationView | None) -> dict[str, Any] | None:
     """Return the last configuration as plain data."""
-    return None if change is None else {**asdict(change), "at": moment(change.at)}
+    return None if change is None else {**asdict(change), "at": format_timestamp(change.at)}

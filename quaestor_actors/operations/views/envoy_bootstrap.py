@@ -1,4 +1,4 @@
-"""What Envoy needs to get its clusters from the balancers: a pure function."""
+"""Builds the bootstrap with which Envoy gets its clusters from the balancers: a pure function."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from copy import deepcopy
 from typing import Any
 
 from quaestor_actors.core.location import ClientTls, split_address
-from quaestor_actors.core.xds.bootstrap import ControlPlane
-from quaestor_actors.core.xds.names import AUTHORITIES, CERTIFICATES
+from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
+from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER
 
-CLUSTER = "quaestor"
+CONTROL_PLANE_CLUSTER = "quaestor"
 """The name of the control plane among the clusters of Envoy."""
 
 
-def envoy_bootstrap(plane: ControlPlane) -> dict[str, Any]:
+def build_envoy_bootstrap(plane: ControlPlaneTarget) -> dict[str, Any]:
     """Return the part of Envoy's configuration with which it gets its clusters, and reports its calls."""
     source = {"resource_api_version": "V3", "ads": {}}
-    # By default Envoy waits up to 30 s before it looks whether a balancer is back.
-    pauses = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
+    # By default Envoy waits up to 30 s before it checks whether a balancer is back.
+    retry_policy = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
     services = {
         "transport_api_version": "V3",
-        "grpc_services": [{"envoy_grpc": {"cluster_name": CLUSTER, "retry_policy": pauses}}],
+        "grpc_services": [{"envoy_grpc": {"cluster_name": CONTROL_PLANE_CLUSTER, "retry_policy": retry_policy}}],
     }
     options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
     return {
@@ -29,12 +29,12 @@ def envoy_bootstrap(plane: ControlPlane) -> dict[str, Any]:
         # A copy, because YAML would write an alias for the same object.
         "cluster_manager": {"load_stats_config": {"api_type": "GRPC", **deepcopy(services)}},
         "static_resources": {
-            "secrets": _envoy_secrets(plane.tls_of_services),
+            "secrets": _build_secrets(plane.service_tls),
             "clusters": [
                 {
-                    "name": CLUSTER,
+                    "name": CONTROL_PLANE_CLUSTER,
                     "type": "STRICT_DNS",
-                    # Else of a name with both only IPv6 is tried.
+                    # Otherwise only IPv6 is tried for a name that has both IPv4 and IPv6 addresses.
                     "dns_lookup_family": "ALL",
                     "connect_timeout": "1s",
                     "typed_extension_protocol_options": {
@@ -48,12 +48,15 @@ def envoy_bootstrap(plane: ControlPlane) -> dict[str, Any]:
                             },
                         }
                     },
-                    **_envoy_tls(plane),
-                    **_envoy_health_checks(plane),
+                    **_build_transport_socket(plane),
+                    **_build_health_checks(plane),
                     "load_assignment": {
-                        "cluster_name": CLUSTER,
+                        "cluster_name": CONTROL_PLANE_CLUSTER,
                         "endpoints": [
-                            {"priority": number, "lb_endpoints": [{"endpoint": {"address": _envoy_address(server)}}]}
+                            {
+                                "priority": number,
+                                "lb_endpoints": [{"endpoint": {"address": _build_socket_address(server)}}],
+                            }
                             for number, server in enumerate(plane.servers)
                         ],
                     },
@@ -63,12 +66,12 @@ def envoy_bootstrap(plane: ControlPlane) -> dict[str, Any]:
     }
 
 
-def _envoy_address(server: str) -> dict[str, Any]:
+def _build_socket_address(server: str) -> dict[str, Any]:
     host, port = split_address(server)
     return {"socket_address": {"address": host, "port_value": port}}
 
 
-def _envoy_health_checks(plane: ControlPlane) -> dict[str, Any]:
+def _build_health_checks(plane: ControlPlaneTarget) -> dict[str, Any]:
     # Envoy leaves the first server only if it knows that it is down.
     if len(plane.servers) == 1:
         return {}
@@ -76,21 +79,21 @@ def _envoy_health_checks(plane: ControlPlane) -> dict[str, Any]:
     return {"health_checks": [{**times, "tcp_health_check": {}}]}
 
 
-def _envoy_secrets(tls: ClientTls) -> list[dict[str, Any]]:
+def _build_secrets(tls: ClientTls) -> list[dict[str, Any]]:
     """Return the files for services with TLS, by the names that their clusters use."""
-    secrets = [{"name": AUTHORITIES, "validation_context": _envoy_authorities(tls)}]
+    secrets = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
     if tls.client_certificate is not None:
-        secrets.append({"name": CERTIFICATES, "tls_certificate": _envoy_certificate(tls)})
+        secrets.append({"name": CERTIFICATE_PROVIDER, "tls_certificate": _build_tls_certificate(tls)})
     return secrets
 
 
-def _envoy_tls(plane: ControlPlane) -> dict[str, Any]:
+def _build_transport_socket(plane: ControlPlaneTarget) -> dict[str, Any]:
     if not plane.has_tls:
         return {}
     kind = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext"
-    context: dict[str, Any] = {"validation_context": _envoy_authorities(plane.tls)}
+    context: dict[str, Any] = {"validation_context": _build_validation_context(plane.tls)}
     if plane.tls.client_certificate is not None:
-        context["tls_certificates"] = [_envoy_certificate(plane.tls)]
+        context["tls_certificates"] = [_build_tls_certificate(plane.tls)]
     return {
         "transport_socket": {
             "name": "envoy.transport_sockets.tls",
@@ -105,13 +108,13 @@ def _envoy_tls(plane: ControlPlane) -> dict[str, Any]:
     }
 
 
-def _envoy_authorities(tls: ClientTls) -> dict[str, Any]:
+def _build_validation_context(tls: ClientTls) -> dict[str, Any]:
     if tls.ca_certificate_file is None:
         return {"system_root_certs": {}}
     return {"trusted_ca": {"filename": tls.ca_certificate_file}}
 
 
-def _envoy_certificate(tls: ClientTls) -> dict[str, Any]:
+def _build_tls_certificate(tls: ClientTls) -> dict[str, Any]:
     return {
         "certificate_chain": {"filename": tls.client_certificate},
         "private_key": {"filename": tls.client_private_key_file},

@@ -9,118 +9,124 @@ from datetime import datetime, tzinfo
 from typing import Any
 
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
     Column,
-    Piece,
-    ShownList,
-    Tier,
-    colour_of_state,
+    OutputListing,
+    TableTier,
+    TextSpan,
+    choose_state_colour,
 )
-from quaestor_actors.operations.views.text import NOTHING, moment, number, words
+from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state, format_timestamp
 
-_RESTARTED = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
+_RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
 _SUBJECT_WIDTH = 12
 _STATES_WIDTH = 24
 
-_COLOURS_OF_PEERS = {"joined": Colour.GREEN, "gone": Colour.YELLOW, "no leader": Colour.RED}
-"""A group's other states are the names of its leaders."""
+_PEER_STATE_COLOURS = {"joined": Colour.GREEN, "gone": Colour.YELLOW, "no leader": Colour.RED}
+"""The colours of the states in a group's events. A group's other states are the names of its leaders."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostEvent:
-    """An event on its host."""
+    """An event together with the name of its host."""
 
     host: str
-    """Empty if the cluster has a single host."""
+    """The name of the host; empty if the cluster has a single host."""
     event: Event
 
 
-def host_events_listing(
-    found: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None, notes: Sequence[str] = ()
-) -> ShownList[Event]:
+def build_host_events_listing(
+    host_events: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None, remarks: Sequence[str] = ()
+) -> OutputListing[Event]:
     """Return events as a list; if the cluster has several hosts, each subject has its host: `Worker/2@a3`.
 
     Args:
-        found: the oldest first.
+        host_events: the oldest first.
         cluster: its name.
         zone: of the times for people; None: of this machine.
-        notes: further remarks beside the list.
+        remarks: further remarks beside the list.
     """
-    events = [{**event_document(one.event), **({"cluster_host": one.host} if one.host else {})} for one in found]
-    return ShownList(
-        columns=event_columns(zone),
-        rows=[replace(one.event, subject=on_host(one.event.subject, one.host)) for one in found],
+    events = [
+        {**build_event_document(one.event), **({"cluster_host": one.host} if one.host else {})} for one in host_events
+    ]
+    return OutputListing(
+        columns=build_event_columns(zone),
+        rows=[replace(one.event, subject=qualify_with_host(one.event.subject, one.host)) for one in host_events],
         document={"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events},
-        notes=(*(() if found else ("no events",)), *notes),
+        remarks=(*(() if host_events else ("no events",)), *remarks),
     )
 
 
-def event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
+def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
     """Return the columns of a list of events."""
     return (
         Column(
             title="DATE",
-            text=lambda one: f"{_local(one.at, zone):%b %d}",
-            exact=lambda one: f"{_local(one.at, zone):%Y-%m-%d}",
-            tier=Tier.CONDENSED,
+            text=lambda one: f"{_to_local_time(one.at, zone):%b %d}",
+            exact_text=lambda one: f"{_to_local_time(one.at, zone):%Y-%m-%d}",
+            tier=TableTier.CONDENSED,
         ),
-        Column(title="TIME", text=lambda one: f"{_local(one.at, zone):%H:%M:%S}", exact=lambda one: moment(one.at)),
-        Column(title="KIND", text=lambda one: one.kind.value, tier=Tier.WIDE),
+        Column(
+            title="TIME",
+            text=lambda one: f"{_to_local_time(one.at, zone):%H:%M:%S}",
+            exact_text=lambda one: format_timestamp(one.at),
+        ),
+        Column(title="KIND", text=lambda one: one.kind.value, tier=TableTier.WIDE),
         Column(title="WHO", text=lambda one: one.subject),
         Column(
             title="WAS",
-            text=lambda one: state_text(one, one.before or NOTHING),
-            exact=lambda one: one.before or NOTHING,
-            tier=Tier.CONDENSED,
+            text=lambda one: format_event_state(one, one.before or NO_VALUE),
+            exact_text=lambda one: one.before or NO_VALUE,
+            tier=TableTier.CONDENSED,
         ),
         Column(
             title="IS",
-            text=lambda one: state_text(one, one.after),
-            exact=lambda one: one.after,
-            colour=colour_of_event,
+            text=lambda one: format_event_state(one, one.after),
+            exact_text=lambda one: one.after,
+            colour=choose_event_colour,
         ),
-        Column(title="PID", text=lambda one: number(one.pid), tier=Tier.WIDE),
-        Column(title="INCARNATION", text=lambda one: number(one.incarnation), tier=Tier.WIDE),
-        Column(title="WHY", text=why_text, exact=lambda one: one.reason, takes_rest=True),
+        Column(title="PID", text=lambda one: format_optional_number(one.pid), tier=TableTier.WIDE),
+        Column(title="INCARNATION", text=lambda one: format_optional_number(one.incarnation), tier=TableTier.WIDE),
+        Column(title="WHY", text=format_event_reason, exact_text=lambda one: one.reason, is_flexible=True),
     )
 
 
-def state_text(event: Event, state: str) -> str:
-    """Return a state of an event for people. That of a group is the name of its leader, which stays as it is."""
-    return state if event.kind is EventKind.PEERS else words(state)
+def format_event_state(event: Event, state: str) -> str:
+    """Format an event's state for people. A group's state is its leader's name, which stays unchanged."""
+    return state if event.kind is EventKind.PEERS else format_state(state)
 
 
-def why_text(event: Event) -> str:
+def format_event_reason(event: Event) -> str:
     """Return the reason of an event for people. A member serves because it was restarted, not because it had failed."""
-    found = _RESTARTED.fullmatch(event.reason) if event.after in {"starting", "serving"} else None
+    found = _RESTART_REASON_PATTERN.fullmatch(event.reason) if event.after in {"starting", "serving"} else None
     return f"{found[2]}: {found[1]}" if found else event.reason
 
 
-def colour_of_event(event: Event) -> Colour | None:
+def choose_event_colour(event: Event) -> Colour | None:
     """Return the colour of the new state."""
-    return _COLOURS_OF_PEERS.get(event.after) if event.kind is EventKind.PEERS else colour_of_state(event.after)
+    return _PEER_STATE_COLOURS.get(event.after) if event.kind is EventKind.PEERS else choose_state_colour(event.after)
 
 
-def event_document(event: Event) -> dict[str, Any]:
+def build_event_document(event: Event) -> dict[str, Any]:
     """Return an event as plain data."""
-    return {**asdict(event), "at": moment(event.at), "kind": event.kind.value}
+    return {**asdict(event), "at": format_timestamp(event.at), "kind": event.kind.value}
 
 
-def event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[Piece, ...]:
+def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[TextSpan, ...]:
     """Return an event as a line that needs no header; its columns line up with those of other events."""
-    before, after = state_text(event, event.before or ""), state_text(event, event.after)
+    before, after = format_event_state(event, event.before or ""), format_event_state(event, event.after)
     arrow = f"{before} -> " if before else ""
     padding = " " * max(0, _STATES_WIDTH - len(arrow) - len(after))
     return (
-        (f"{_local(event.at, zone):%b %d %H:%M:%S}  {event.subject:{_SUBJECT_WIDTH}}  {arrow}", None),
-        (after, colour_of_event(event)),
-        (f"{padding}  {why_text(event)}", None),
+        (f"{_to_local_time(event.at, zone):%b %d %H:%M:%S}  {event.subject:{_SUBJECT_WIDTH}}  {arrow}", None),
+        (after, choose_event_colour(event)),
+        (f"{padding}  {format_event_reason(event)}", None),
     )
 
 
-def _local(at: float, zone: tzinfo | None) -> datetime:
+def _to_local_time(at: float, zone: tzinfo | None) -> datetime:
     """Return a time since the epoch in local time, in which other logs are written."""
     return datetime.fromtimestamp(at).astimezone(zone)

@@ -18,229 +18,278 @@ from quaestor_actors.actors.messages.view import (
     describe_error_rate,
 )
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.location import join_address
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.views.changes import change_document, change_lines
-from quaestor_actors.operations.views.events import colour_of_event, event_columns, event_document, state_text, why_text
-from quaestor_actors.operations.views.folding import Folded, cause, folded, repeated_end
-from quaestor_actors.operations.views.jobs import job_facts
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Piece, ShownList, colour_of_state
-from quaestor_actors.operations.views.next_step import advice, what_next, why
-from quaestor_actors.operations.views.status import agent_document, counted_state, member_document, members_summary
-from quaestor_actors.operations.views.text import age, clock_time, moment, printable, words
-from quaestor_actors.operations.views.troubles import MOST_TROUBLES, troubles_of, wrapped
-from quaestor_actors.operations.views.xds import XdsClientRow, client_document, rejection_facts
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.views.changes import build_change_document, format_change_lines
+from quaestor_actors.operations.views.events import (
+    build_event_columns,
+    build_event_document,
+    choose_event_colour,
+    format_event_reason,
+    format_event_state,
+)
+from quaestor_actors.operations.views.folding import (
+    FoldedEvent,
+    count_repeated_tail_lines,
+    extract_cause,
+    fold_repeated_failures,
+)
+from quaestor_actors.operations.views.jobs import list_job_facts
+from quaestor_actors.operations.views.listing import (
+    SCHEMA_VERSION,
+    Colour,
+    OutputListing,
+    TextSpan,
+    choose_state_colour,
+)
+from quaestor_actors.operations.views.next_step import describe_next_step, describe_state_reason, list_advice
+from quaestor_actors.operations.views.problems import MAX_PROBLEMS, find_member_problems, wrap_text
+from quaestor_actors.operations.views.status import (
+    build_agent_document,
+    build_member_document,
+    choose_summary_state,
+    summarise_members,
+)
+from quaestor_actors.operations.views.text import (
+    escape_unprintable,
+    format_clock_time,
+    format_duration,
+    format_state,
+    format_timestamp,
+)
+from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
 
 _LABEL_WIDTH = 12
-MOST_EVENTS = 10
-"""A screen has no more events than this; repeated failures count once."""
-MOST_LINES = 10
-"""A screen has no more lines of output than this; repeated ones are there once."""
-_MOST_MEMBERS = 10
-"""The screen of an agent names no more members than this."""
+MAX_EVENTS = 10
+"""The maximum number of events on a screen. Repeated failures count as one."""
+MAX_OUTPUT_LINES = 10
+"""The maximum number of output lines on a screen. Repeated lines appear once."""
+_MAX_MEMBERS = 10
+"""The maximum number of members that an agent's screen names."""
 
-_NEXT_OF_ACTOR = {
+_NEXT_STEP_BY_ACTOR_STATE = {
     "failed": "nothing, until its configuration changes or the cluster is started again",
     "done": "nothing",
     "backing_off": "the next try",
     "crashed": "another one, as soon as its process has ended",
 }
 
-Line = tuple[Piece, ...]
+Line = tuple[TextSpan, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Explained:
-    """Everything known about a member or an agent, at one moment."""
+class MemberExplanation:
+    """The data that `quaestor explain` shows about a member or an agent, at one moment."""
 
     cluster: str
     agent: AgentView
     """The explained agent, or the agent of the explained member."""
     member: MemberView | None
-    """None: the agent is explained."""
+    """The explained member; None if the whole agent is explained."""
     members: tuple[MemberView, ...]
     """All members of the agent."""
     supervisor: ActorView | None
-    started: float | None
-    """When the member's process was started, in seconds since the epoch; None: it has none, or that is not known."""
+    process_started_at: float | None
+    """The start time of the member's process, in epoch seconds; None if it has none or it is unknown."""
     events: tuple[Event, ...]
-    """The newest first."""
+    """The recent events, newest first."""
     output: tuple[str, ...]
     """The last lines that the member wrote."""
     output_path: str | None
     now: float
-    """Seconds since the epoch."""
+    """The current time, in seconds since the epoch."""
     host: HostView | None = None
-    """Its host, if the cluster has several."""
+    """The host of the member or agent, if the cluster has several hosts."""
     change: ConfigurationView | None = None
     """The last configuration of the host; None: the cluster has no files."""
-    clients: tuple[XdsClientRow, ...] = ()
-    """The xDS clients of its services that reject something."""
+    rejecting_clients: tuple[XdsClientRow, ...] = ()
+    """The xDS clients of the agent's services that reject a resource."""
 
     @property
     def host_name(self) -> str:
-        """The name of its host; empty if the cluster has a single host."""
+        """The name of the host; empty if the cluster has a single host."""
         return "" if self.host is None else self.host.name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExplainedActor:
-    """Everything known about an actor, at one moment."""
+class ActorExplanation:
+    """The data that `quaestor explain` shows about an actor, at one moment."""
 
     cluster: str
     actor: ActorView
     events: tuple[Event, ...]
-    """The newest first."""
+    """The actor's recent events, newest first."""
     now: float
-    """Seconds since the epoch."""
+    """The current time, in seconds since the epoch."""
     host: HostView | None = None
-    """Its host, if the cluster has several."""
+    """The actor's host, if the cluster has several hosts."""
 
 
-def explain_listing(
-    known: Explained, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
-) -> ShownList[Event]:
+def build_explain_listing(
+    explanation: MemberExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
+) -> OutputListing[Event]:
     """Return the screen of a member or an agent; its rows are the events.
 
     Args:
-        known: about the member or the agent.
+        explanation: about the member or the agent.
         width: at which reasons continue on the next line; None: a reason is one line.
         is_wide: the events are a table with all columns, and nothing is cut.
         zone: of the times for people; None: of this machine.
     """
-    facts = _member_facts(known, known.member) if known.member is not None else _agent_facts(known)
-    facts = [*_host_facts(known.host, known.now), *facts]
-    above = [_title(known), *labelled(facts, None if is_wide else width)]
-    below = [*_output_lines(known), *_advice_lines(known, None if is_wide else width)]
-    return ShownList(
-        columns=event_columns(zone),
-        rows=known.events[:MOST_EVENTS],
-        document=_document(known),
-        head=tuple("".join(text for text, _ in line) for line in (*above, *below)) if is_wide else (),
-        drawing=None
+    facts = (
+        _list_member_facts(explanation, explanation.member)
+        if explanation.member is not None
+        else _list_agent_facts(explanation)
+    )
+    facts = [*_list_host_facts(explanation.host, explanation.now), *facts]
+    above = [_format_title(explanation), *format_labelled_facts(facts, None if is_wide else width)]
+    below = [*_format_output_lines(explanation), *_format_advice_lines(explanation, None if is_wide else width)]
+    return OutputListing(
+        columns=build_event_columns(zone),
+        rows=explanation.events[:MAX_EVENTS],
+        document=_build_document(explanation),
+        header_lines=tuple("".join(text for text, _ in line) for line in (*above, *below)) if is_wide else (),
+        custom_lines=None
         if is_wide
-        else (*above, *event_lines(known.events, known.now, has_subjects=known.member is None), *below),
+        else (
+            *above,
+            *format_event_lines(explanation.events, explanation.now, has_subjects=explanation.member is None),
+            *below,
+        ),
     )
 
 
-def actor_of(tree: TreeView, name: str) -> ActorView | None:
+def find_actor(tree: TreeView, name: str) -> ActorView | None:
     """Return an actor of a tree by its name; the prefix `actor/` of a user's actor may be left out."""
     return next((each for each in tree.actors if each.name in {name, f"actor/{name}"}), None)
 
 
-def actor_listing(
-    known: ExplainedActor, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
-) -> ShownList[Event]:
-    """Return the screen of an actor, as `explain_listing` does for a member."""
-    actor = known.actor
-    name = on_host(actor.name.removeprefix("actor/"), "" if known.host is None else known.host.name)
+def build_actor_listing(
+    explanation: ActorExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
+) -> OutputListing[Event]:
+    """Return the screen of an actor, as `build_explain_listing` does for a member."""
+    actor = explanation.actor
+    name = qualify_with_host(
+        actor.name.removeprefix("actor/"), "" if explanation.host is None else explanation.host.name
+    )
     title = (
         (f"actor {name}: ", None),
-        (words(actor.state), colour_of_state(actor.state)),
-        (f" for {age(known.now - actor.since)}", None),
+        (format_state(actor.state), choose_state_colour(actor.state)),
+        (f" for {format_duration(explanation.now - actor.since)}", None),
     )
     facts = [
-        *_host_facts(known.host, known.now),
+        *_list_host_facts(explanation.host, explanation.now),
         ("why", actor.reason or "started with the cluster"),
         ("process", "none" if actor.pid is None else f"pid {actor.pid}"),
         ("restarts", str(actor.restarts)),
-        ("next", _NEXT_OF_ACTOR.get(actor.state, "nothing")),
+        ("next", _NEXT_STEP_BY_ACTOR_STATE.get(actor.state, "nothing")),
     ]
-    above = [title, *labelled(facts, None if is_wide else width)]
-    return ShownList(
-        columns=event_columns(zone),
-        rows=known.events,
-        document=_actor_document(known),
-        head=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        drawing=None if is_wide else (*above, *event_lines(known.events, known.now, has_subjects=False)),
+    above = [title, *format_labelled_facts(facts, None if is_wide else width)]
+    return OutputListing(
+        columns=build_event_columns(zone),
+        rows=explanation.events,
+        document=_build_actor_document(explanation),
+        header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
+        custom_lines=None
+        if is_wide
+        else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=False)),
     )
 
 
-def _title(known: Explained) -> Line:
-    one = known.member
+def _format_title(explanation: MemberExplanation) -> Line:
+    one = explanation.member
     if one is not None:
         return (
-            (f"{on_host(one.member, known.host_name)}: ", None),
-            (words(one.shown_state), colour_of_state(one.shown_state)),
-            (f" for {age(known.now - one.shown_since)}", None),
+            (f"{qualify_with_host(one.member, explanation.host_name)}: ", None),
+            (format_state(one.display_state), choose_state_colour(one.display_state)),
+            (f" for {format_duration(explanation.now - one.display_since)}", None),
         )
-    phase = known.agent.phase
+    phase = explanation.agent.phase
     return (
-        (f"agent {on_host(known.agent.agent, known.host_name)}: ", None),
-        (words(phase), colour_of_state(phase)),
-        (f", {members_summary([counted_state(each) for each in known.members])}", None),
+        (f"agent {qualify_with_host(explanation.agent.agent, explanation.host_name)}: ", None),
+        (format_state(phase), choose_state_colour(phase)),
+        (f", {summarise_members([choose_summary_state(each) for each in explanation.members])}", None),
     )
 
 
-def _host_facts(host: HostView | None, now: float) -> list[tuple[str, str]]:
+def _list_host_facts(host: HostView | None, now: float) -> list[tuple[str, str]]:
     """Return the state of a host that does not answer; nothing for any other."""
     if host is None or host.is_current:
         return []
-    last = age(now - (host.tree_at or now))
-    return [("host", f"{host.name}: {words(host.state)}: {host.reason}; this is what it said {last} ago")]
+    last = format_duration(now - (host.tree_at or now))
+    return [("host", f"{host.name}: {format_state(host.state)}: {host.reason}; this is what it said {last} ago")]
 
 
-def _member_facts(known: Explained, one: MemberView) -> list[tuple[str, str]]:
+def _list_member_facts(explanation: MemberExplanation, one: MemberView) -> list[tuple[str, str]]:
     if one.job is not None:
         process = [] if one.pid is None else [("process", f"pid {one.pid}")]
-        return [("why", why(one, known.agent)), *process, ("next", _next(known, one)), *job_facts(one.job, known.now)]
+        return [
+            ("why", describe_state_reason(one, explanation.agent)),
+            *process,
+            ("next", _describe_next_step(explanation, one)),
+            *list_job_facts(one.job, explanation.now),
+        ]
     failed_checks = f"; failed in a row: {one.failed_checks}" if one.failed_checks else ""
     return [
-        ("why", why(one, known.agent)),
-        ("process", _process(known, one)),
-        ("restarts", _restarts(known, one)),
+        ("why", describe_state_reason(one, explanation.agent)),
+        ("process", _describe_process(explanation, one)),
+        ("restarts", _describe_restarts(explanation, one)),
         ("check", (one.check or "no result yet") + failed_checks),
         *([] if one.error_rate is None else [("errors", f"{describe_error_rate(one.error_rate)} of its recent calls")]),
         *([("beside it", one.beside)] if one.beside else []),
-        *_change_facts(known),
-        *rejection_facts(known.clients),
-        ("next", _next(known, one)),
+        *_list_change_facts(explanation),
+        *list_rejection_facts(explanation.rejecting_clients),
+        ("next", _describe_next_step(explanation, one)),
     ]
 
 
-def _change_facts(known: Explained) -> list[tuple[str, str]]:
+def _list_change_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
     """Return how the last configuration concerns the member or the agent; nothing if it does not."""
-    agent, change = known.agent, known.change
+    agent, change = explanation.agent, explanation.change
     if change is None or not (agent.affected or change.reason.startswith(f"{agent.agent}/")):
         return []
-    if known.member is None or not agent.affected:
-        return [("change", line) for line in change_lines(change, [agent], known.now)]
-    is_new = known.member.is_changed
+    if explanation.member is None or not agent.affected:
+        return [("change", line) for line in format_change_lines(change, [agent], explanation.now)]
+    is_new = explanation.member.is_changed
     has = f"{change.number}, which" if is_new else f"{change.former}, while {change.number}"
     return [("change", f"it has configuration {has} is on trial")]
 
 
-def _next(known: Explained, one: MemberView) -> str:
-    return what_next(one, known.agent, known.now, host=known.host_name)
+def _describe_next_step(explanation: MemberExplanation, one: MemberView) -> str:
+    return describe_next_step(one, explanation.agent, explanation.now, host=explanation.host_name)
 
 
-def _process(known: Explained, one: MemberView) -> str:
+def _describe_process(explanation: MemberExplanation, one: MemberView) -> str:
     if one.pid is None:
         return f"none; it has had {one.incarnation}" if one.incarnation else "none yet"
-    up = f", up for {age(known.now - known.started)}" if known.started is not None else ""
+    up = (
+        f", up for {format_duration(explanation.now - explanation.process_started_at)}"
+        if explanation.process_started_at is not None
+        else ""
+    )
     port = f", {join_address(one.host, one.port)}" if one.port is not None else ""
     return f"pid {one.pid}{port}, incarnation {one.incarnation}{up}"
 
 
-def _restarts(known: Explained, one: MemberView) -> str:
-    retries = known.agent.startup_retries
+def _describe_restarts(explanation: MemberExplanation, one: MemberView) -> str:
+    retries = explanation.agent.startup_retries
     parts = [str(one.restarts), f"unexpected ends in a row: {one.failures}"]
     if retries is not None:
         parts.append(f"failed starts in a row: {one.failed_starts} of {retries}")
-    return "; ".join((*parts, f"restarts of the agent: {_intensity(known)}"))
+    return "; ".join((*parts, f"restarts of the agent: {_describe_restart_intensity(explanation)}"))
 
 
-def _intensity(known: Explained) -> str:
-    agent = known.agent
+def _describe_restart_intensity(explanation: MemberExplanation) -> str:
+    agent = explanation.agent
     if agent.restart_limit is None or agent.restart_period_s is None:
         return "no limit"
-    recent = sum(at > known.now - agent.restart_period_s for at in agent.recent_restarts)
+    recent = sum(at > explanation.now - agent.restart_period_s for at in agent.recent_restarts)
     return f"{recent} of {agent.restart_limit} within {agent.restart_period_s:g} s"
 
 
-def _agent_facts(known: Explained) -> list[tuple[str, str]]:
-    agent, supervisor = known.agent, known.supervisor
+def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
+    agent, supervisor = explanation.agent, explanation.supervisor
     facts = [("why", agent.reason)] if agent.reason else []
     if agent.waits_for:
         facts.append(("waits for", ", ".join(agent.waits_for)))
@@ -248,129 +297,139 @@ def _agent_facts(known: Explained) -> list[tuple[str, str]]:
         facts.append(("to replace", ", ".join(agent.to_replace)))
     if agent.aborted:
         facts.append(("aborted", f"the last rolling restart: {agent.aborted}"))
-    facts += _change_facts(known)
-    facts += rejection_facts(known.clients)
+    facts += _list_change_facts(explanation)
+    facts += list_rejection_facts(explanation.rejecting_clients)
     if supervisor is not None:
         pid = f"pid {supervisor.pid}" if supervisor.pid is not None else "no process"
-        facts.append(("supervisor", f"{words(supervisor.state)}, {pid}, restarts: {supervisor.restarts}"))
-    facts.append(("restarts", _intensity(known)))
+        facts.append(("supervisor", f"{format_state(supervisor.state)}, {pid}, restarts: {supervisor.restarts}"))
+    facts.append(("restarts", _describe_restart_intensity(explanation)))
     # Members that serve come last: they matter least here.
-    ordered = sorted(known.members, key=lambda one: (one.shown_state == "serving", -(one.error_rate or 0.0)))
-    for number, one in enumerate(ordered[:_MOST_MEMBERS]):
+    ordered = sorted(explanation.members, key=lambda one: (one.display_state == "serving", -(one.error_rate or 0.0)))
+    for number, one in enumerate(ordered[:_MAX_MEMBERS]):
         label = "" if number else "members"
-        state = f"{words(one.shown_state if one.job is None else one.state)} for {age(known.now - one.shown_since)}"
+        state = (
+            f"{format_state(one.display_state if one.job is None else one.state)} for "
+            f"{format_duration(explanation.now - one.display_since)}"
+        )
         errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
-        facts.append((label, f"{one.member} {state}{errors}: {why(one, agent)}"))
-    if len(ordered) > _MOST_MEMBERS:
-        facts.append(("", f"and {len(ordered) - _MOST_MEMBERS} more"))
+        facts.append((label, f"{one.member} {state}{errors}: {describe_state_reason(one, agent)}"))
+    if len(ordered) > _MAX_MEMBERS:
+        facts.append(("", f"and {len(ordered) - _MAX_MEMBERS} more"))
     return facts
 
 
-def labelled(facts: list[tuple[str, str]], width: int | None) -> list[Line]:
-    """Return lines with a label in front of each fact; width None: a fact is one line."""
+def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> list[Line]:
+    """Format each fact with its label in front, wrapped at `width`; None keeps each fact on one line."""
     lines: list[Line] = []
     for label, text in facts:
-        room = None if width is None else max(20, width - _LABEL_WIDTH - 2)
+        text_width = None if width is None else max(20, width - _LABEL_WIDTH - 2)
         # Escapes make a text longer.
-        pieces = [text] if room is None else textwrap.wrap(printable(text), room) or [""]
+        pieces = [text] if text_width is None else textwrap.wrap(escape_unprintable(text), text_width) or [""]
         for number, piece in enumerate(pieces):
             lines.append(((f"  {label if number == 0 else '':{_LABEL_WIDTH}}{piece}", None),))
     return lines
 
 
-def event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[Line]:
+def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[Line]:
     """Return the latest events with their ages, below a title; repeated failures are one line."""
     lines: list[Line] = [(("", None),), (("events, the newest first", None),)]
-    for each in folded(events)[:MOST_EVENTS]:
+    for each in fold_repeated_failures(events)[:MAX_EVENTS]:
         event = each.event
         if each.is_repeated:
-            lines.append(_repeated(each, now, has_subjects=has_subjects))
+            lines.append(_format_repeated_failures(each, now, has_subjects=has_subjects))
             continue
         subject = f"{event.subject}  " if has_subjects else ""
-        before = f"{state_text(event, event.before)} -> " if event.before else ""
-        when = f"{age(now - event.at)} ago"
+        before = f"{format_event_state(event, event.before)} -> " if event.before else ""
+        when = f"{format_duration(now - event.at)} ago"
         lines.append(
             (
                 (f"  {when:{_LABEL_WIDTH}}{subject}{before}", None),
-                (state_text(event, event.after), colour_of_event(event)),
-                (f"  {why_text(event)}", None),
+                (format_event_state(event, event.after), choose_event_colour(event)),
+                (f"  {format_event_reason(event)}", None),
             )
         )
     return lines if events else [*lines, (("  none", None),)]
 
 
-def _repeated(each: Folded, now: float, *, has_subjects: bool) -> Line:
+def _format_repeated_failures(each: FoldedEvent, now: float, *, has_subjects: bool) -> Line:
     subject = f"{each.event.subject}  " if has_subjects else ""
-    when = f"{age(now - each.event.at)} ago"
+    when = f"{format_duration(now - each.event.at)} ago"
     return (
         (f"  {when:{_LABEL_WIDTH}}{subject}", None),
-        (f"failed {each.failures} times since {clock_time(each.since)}", Colour.RED),
-        (f"  {cause(each.event.reason)}", None),
+        (f"failed {each.failures} times since {format_clock_time(each.since)}", Colour.RED),
+        (f"  {extract_cause(each.event.reason)}", None),
     )
 
 
-def _advice_lines(known: Explained, width: int | None) -> list[Line]:
+def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> list[Line]:
     """Return what the user can do, as the last lines of the screen."""
-    lines = [line for text in _advice(known) for line in wrapped(text, width, first="  ")]
+    lines = [line for text in _list_advice(explanation) for line in wrap_text(text, width, first="  ")]
     return [(("", None),), (("what to do", None),), *(((line, None),) for line in lines)] if lines else []
 
 
-def _advice(known: Explained) -> list[str]:
-    if known.member is not None:
-        return advice(known.member, known.agent, known.now, host=known.host_name)
-    found = troubles_of(known.members, [known.agent], host=known.host_name)[:MOST_TROUBLES]
+def _list_advice(explanation: MemberExplanation) -> list[str]:
+    if explanation.member is not None:
+        return list_advice(explanation.member, explanation.agent, explanation.now, host=explanation.host_name)
+    found = find_member_problems(explanation.members, [explanation.agent], host=explanation.host_name)[:MAX_PROBLEMS]
     return [
         text
-        for trouble in found
-        for text in (f"{trouble.names}: {trouble.remedy}", f"more about it: {quaestor('explain', trouble.members[0])}")
+        for problem in found
+        for text in (
+            f"{problem.names}: {problem.remedy}",
+            f"more about it: {format_advised_command('explain', problem.members[0])}",
+        )
     ]
 
 
-def _output_lines(known: Explained) -> list[Line]:
-    if known.output_path is None:
+def _format_output_lines(explanation: MemberExplanation) -> list[Line]:
+    if explanation.output_path is None:
         return []
-    repeated = repeated_end(known.output)
+    repeated = count_repeated_tail_lines(explanation.output)
     title = "output (repeated)" if repeated else "output"
-    lines: list[Line] = [(("", None),), ((f"{title}, the last lines of {known.output_path}", None),)]
-    lines += [((f"  {line}", None),) for line in known.output[-min(repeated or MOST_LINES, MOST_LINES) :]]
-    return lines if known.output else [*lines, (("  none", None),)]
+    lines: list[Line] = [(("", None),), ((f"{title}, the last lines of {explanation.output_path}", None),)]
+    lines += [
+        ((f"  {line}", None),) for line in explanation.output[-min(repeated or MAX_OUTPUT_LINES, MAX_OUTPUT_LINES) :]
+    ]
+    return lines if explanation.output else [*lines, (("  none", None),)]
 
 
-def _document(known: Explained) -> dict[str, Any]:
+def _build_document(explanation: MemberExplanation) -> dict[str, Any]:
     return {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": known.cluster,
-        **_host_fields(known.host),
-        "subject": known.agent.agent if known.member is None else known.member.member,
-        "member": None if known.member is None else member_document(known.member, known.now),
-        "process_started": None if known.started is None else moment(known.started),
-        "next": None if known.member is None else _next(known, known.member),
-        "agent": agent_document(known.agent),
-        "members": [member_document(each, known.now) for each in known.members],
-        "supervisor": None if known.supervisor is None else _supervisor_fields(known.supervisor),
-        "events": [event_document(event) for event in known.events[:MOST_EVENTS]],
-        "advice": _advice(known),
-        "output": list(known.output[-MOST_LINES:]),
-        "output_path": known.output_path,
-        "change": change_document(known.change),
-        "clients": [client_document(each, known.now) for each in known.clients],
+        "cluster": explanation.cluster,
+        **_build_host_fields(explanation.host),
+        "subject": explanation.agent.agent if explanation.member is None else explanation.member.member,
+        "member": None if explanation.member is None else build_member_document(explanation.member, explanation.now),
+        "process_started": None
+        if explanation.process_started_at is None
+        else format_timestamp(explanation.process_started_at),
+        "next": None if explanation.member is None else _describe_next_step(explanation, explanation.member),
+        "agent": build_agent_document(explanation.agent),
+        "members": [build_member_document(each, explanation.now) for each in explanation.members],
+        "supervisor": None if explanation.supervisor is None else _build_supervisor_fields(explanation.supervisor),
+        "events": [build_event_document(event) for event in explanation.events[:MAX_EVENTS]],
+        "advice": _list_advice(explanation),
+        "output": list(explanation.output[-MAX_OUTPUT_LINES:]),
+        "output_path": explanation.output_path,
+        "change": build_change_document(explanation.change),
+        "clients": [build_client_document(each, explanation.now) for each in explanation.rejecting_clients],
     }
 
 
-def _actor_document(known: ExplainedActor) -> dict[str, Any]:
+def _build_actor_document(explanation: ActorExplanation) -> dict[str, Any]:
     """Return an actor in the shape of the document of a member, whose `supervisor` is the actor itself."""
     return {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": known.cluster,
-        **_host_fields(known.host),
-        "subject": known.actor.name,
+        "cluster": explanation.cluster,
+        **_build_host_fields(explanation.host),
+        "subject": explanation.actor.name,
         "member": None,
         "process_started": None,
-        "next": _NEXT_OF_ACTOR.get(known.actor.state, "nothing"),
+        "next": _NEXT_STEP_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
         "agent": None,
         "members": [],
-        "supervisor": _supervisor_fields(known.actor),
-        "events": [event_document(event) for event in known.events],
+        "supervisor": _build_supervisor_fields(explanation.actor),
+        "events": [build_event_document(event) for event in explanation.events],
         "advice": [],
         "output": [],
         "output_path": None,
@@ -378,9 +437,9 @@ def _actor_document(known: ExplainedActor) -> dict[str, Any]:
     }
 
 
-def _host_fields(host: HostView | None) -> dict[str, Any]:
+def _build_host_fields(host: HostView | None) -> dict[str, Any]:
     return {} if host is None else {"cluster_host": host.name, "is_current": host.is_current}
 
 
-def _supervisor_fields(actor: ActorView) -> dict[str, Any]:
+def _build_supervisor_fields(actor: ActorView) -> dict[str, Any]:
     return {name: value for name, value in asdict(actor).items() if name != "since"}

@@ -8,73 +8,77 @@ from datetime import tzinfo
 
 from quaestor_actors.actors.messages.view import EJECTED, LoadView, describe_error_rate
 from quaestor_actors.core.event import Event
-from quaestor_actors.operations.views.events import event_columns, event_document
-from quaestor_actors.operations.views.explain import MOST_EVENTS, event_lines, labelled
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, ShownList
+from quaestor_actors.operations.views.events import build_event_columns, build_event_document
+from quaestor_actors.operations.views.explain import MAX_EVENTS, format_event_lines, format_labelled_facts
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, OutputListing
 from quaestor_actors.operations.views.registry import RegistryEntry
-from quaestor_actors.operations.views.text import moment_or_none
-from quaestor_actors.operations.views.xds import XdsClientRow, client_document, rejection_facts
+from quaestor_actors.operations.views.text import format_optional_timestamp
+from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
 
-MOST_LOCATIONS = 10
-"""The screen names no more locations than this."""
+MAX_LOCATIONS = 10
+"""The maximum number of locations that the screen names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExplainedService:
-    """Everything known about a service, at one moment."""
+class ServiceExplanation:
+    """The data that `quaestor explain` shows about a service, at one moment."""
 
     cluster: str
     service: str
     entries: tuple[RegistryEntry, ...]
-    """Its registered locations."""
+    """The registered locations of the service."""
     loads: Mapping[str, LoadView]
-    """By address, of the locations that are members of this cluster."""
+    """The loads of the locations that are members of this cluster, by address."""
     clients: tuple[XdsClientRow, ...]
-    """The xDS clients that follow it."""
+    """The xDS clients that subscribe to the service."""
     events: tuple[Event, ...]
-    """The newest first."""
+    """The recent events, newest first."""
     now: float
-    """Seconds since the epoch."""
-    similar: str | None = None
-    """The registered service that somebody may have meant."""
+    """The current time, in seconds since the epoch."""
+    similar_service: str | None = None
+    """A registered service with a similar name, which the user or a client may have meant."""
 
 
-def service_listing(
-    known: ExplainedService, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
-) -> ShownList[Event]:
-    """Return the screen of a service, as `explain_listing` does for a member."""
-    title = f"service {known.service}: {_counted(len(known.entries), 'location')}"
-    if known.clients:
-        title += f", {_counted(len(known.clients), 'xDS client')}"
-    entries = sorted(known.entries, key=lambda each: _weigh_errors(known.loads.get(each.location.address)))
-    locations = [_location_text(each, known.loads) for each in entries[:MOST_LOCATIONS]]
-    if (rest := len(known.entries) - MOST_LOCATIONS) > 0:
+def build_service_listing(
+    explanation: ServiceExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
+) -> OutputListing[Event]:
+    """Return the screen of a service, as `build_explain_listing` does for a member."""
+    title = f"service {explanation.service}: {_format_count(len(explanation.entries), 'location')}"
+    if explanation.clients:
+        title += f", {_format_count(len(explanation.clients), 'xDS client')}"
+    entries = sorted(
+        explanation.entries, key=lambda each: _rank_by_errors(explanation.loads.get(each.location.address))
+    )
+    locations = [_describe_location(each, explanation.loads) for each in entries[:MAX_LOCATIONS]]
+    if (rest := len(explanation.entries) - MAX_LOCATIONS) > 0:
         locations.append(f"and {rest} more: quaestor registry list")
     if not locations:
-        meant = "" if known.similar is None else f"; did the clients mean {known.similar}?"
+        meant = "" if explanation.similar_service is None else f"; did the clients mean {explanation.similar_service}?"
         locations = [f"none: no healthy member serves this name{meant}"]
     facts = [("" if number else "locations", text) for number, text in enumerate(locations)]
-    facts += rejection_facts(known.clients)
-    above = [((title, None),), *labelled(facts, None if is_wide else width)]
-    return ShownList(
-        columns=event_columns(zone),
-        rows=known.events[:MOST_EVENTS],
-        document=_document(known),
-        head=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        drawing=None if is_wide else (*above, *event_lines(known.events, known.now, has_subjects=True)),
+    facts += list_rejection_facts(explanation.clients)
+    above = [((title, None),), *format_labelled_facts(facts, None if is_wide else width)]
+    return OutputListing(
+        columns=build_event_columns(zone),
+        rows=explanation.events[:MAX_EVENTS],
+        document=_build_document(explanation),
+        header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
+        custom_lines=None
+        if is_wide
+        else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=True)),
     )
 
 
-def _counted(count: int, noun: str) -> str:
+def _format_count(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _weigh_errors(view: LoadView | None) -> tuple[bool, float]:
-    """Return the key of an order in which ejected locations come first, and then those that fail the most calls."""
+def _rank_by_errors(view: LoadView | None) -> tuple[bool, float]:
+    """Return a sort key that puts ejected locations first, then those that fail the most calls."""
     return (True, 0.0) if view is None else (view.ejected_at is None, -(view.error_rate or 0.0))
 
 
-def _location_text(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> str:
+def _describe_location(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> str:
     address = entry.location.address
     if (view := loads.get(address)) is None:
         return f"{address} ({entry.owner})"
@@ -84,31 +88,31 @@ def _location_text(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> str:
     return f"{address} ({entry.owner}): {state}{load}{errors}{why}"
 
 
-def _document(known: ExplainedService) -> dict[str, object]:
+def _build_document(explanation: ServiceExplanation) -> dict[str, object]:
     """Return a service in the shape of the document of a member."""
     return {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": known.cluster,
-        "subject": known.service,
+        "cluster": explanation.cluster,
+        "subject": explanation.service,
         "member": None,
         "process_started": None,
         "next": None,
         "agent": None,
         "members": [],
         "supervisor": None,
-        "events": [event_document(event) for event in known.events[:MOST_EVENTS]],
+        "events": [build_event_document(event) for event in explanation.events[:MAX_EVENTS]],
         "advice": [],
         "output": [],
         "output_path": None,
-        "locations": [each.location.address for each in known.entries],
+        "locations": [each.location.address for each in explanation.entries],
         "errors": [
             {
                 "address": each.address,
                 "error_rate": each.error_rate,
-                "ejected_at": moment_or_none(each.ejected_at),
+                "ejected_at": format_optional_timestamp(each.ejected_at),
                 "ejection": each.ejection,
             }
-            for each in known.loads.values()
+            for each in explanation.loads.values()
         ],
-        "clients": [client_document(each, known.now) for each in known.clients],
+        "clients": [build_client_document(each, explanation.now) for each in explanation.clients],
     }

@@ -1,4 +1,4 @@
-"""Repeated failures of a member, and its repeated output, once: pure functions."""
+"""Folds a member's repeated failures and repeated output, so that they show once: pure functions."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from dataclasses import dataclass
 from quaestor_actors.core.event import Event
 
 _NUMBERS = re.compile(r"\d+")
-_LEAST_REPEATED = 3
+_MIN_REPEATED_LINES = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Folded:
+class FoldedEvent:
     """An event, or several failures of one member with the same cause and everything between them."""
 
     event: Event
-    """The newest one."""
+    """The newest of the folded events."""
     failures: int
-    """How many of the events are failures."""
+    """The number of failures among the folded events."""
     since: float
-    """The time of the first failure; of a single event, its own time."""
+    """The time of the first failure; for a single event, the time of that event."""
 
     @property
     def is_repeated(self) -> bool:
@@ -29,13 +29,13 @@ class Folded:
         return self.failures > 1
 
 
-def cause(reason: str) -> str:
+def extract_cause(reason: str) -> str:
     """Return the beginning of a reason. Reasons begin with the cause, and details follow after a semicolon."""
     return reason.partition("; ")[0]
 
 
-def folded(events: Iterable[Event]) -> list[Folded]:
-    """Return events with repeated failures as one.
+def fold_repeated_failures(events: Iterable[Event]) -> list[FoldedEvent]:
+    """Return the events with each run of repeated failures folded into one.
 
     Args:
         events: the newest first, of one or several members.
@@ -44,31 +44,31 @@ def folded(events: Iterable[Event]) -> list[Folded]:
     open_runs: dict[str, list[Event]] = {}
     for event in events:
         run = open_runs.get(event.subject)
-        if run is not None and _without_numbers(run[0]) == _without_numbers(event):
+        if run is not None and _normalise_cause(run[0]) == _normalise_cause(event):
             run.append(event)
         else:
             open_runs[event.subject] = [event]
             runs.append(open_runs[event.subject])
-    found: list[Folded] = []
+    found: list[FoldedEvent] = []
     for run in runs:
         failures = [event for event in run if event.failed]
         if len(failures) > 1:
-            found.append(Folded(event=run[0], failures=len(failures), since=failures[-1].at))
+            found.append(FoldedEvent(event=run[0], failures=len(failures), since=failures[-1].at))
         else:
-            found += [Folded(event=event, failures=0, since=event.at) for event in run]
+            found += [FoldedEvent(event=event, failures=0, since=event.at) for event in run]
     return sorted(found, key=lambda one: one.event.at, reverse=True)
 
 
-def _without_numbers(event: Event) -> str:
+def _normalise_cause(event: Event) -> str:
     """Return the cause of an event without ports, pids and times, which differ each time."""
-    return _NUMBERS.sub("", cause(event.reason))
+    return _NUMBERS.sub("", extract_cause(event.reason))
 
 
-def repeated_end(lines: Sequence[str]) -> int:
+def count_repeated_tail_lines(lines: Sequence[str]) -> int:
     """Return how many lines at the end repeat the ones before them, apart from numbers; 0 if none do.
 
     A service that fails again and again writes the same each time, with other times and pids. One or two lines do not
-    count: they need little room, and may differ in what matters.
+    count: they need little space, and may differ in what matters.
     """
     texts = [_NUMBERS.sub("0", line) for line in lines]
     best, covered = 0, 0
@@ -78,4 +78,4 @@ def repeated_end(lines: Sequence[str]) -> int:
             alike += 1
         if alike >= period and alike + period > covered:
             best, covered = period, alike + period
-    return best if best >= _LEAST_REPEATED else 0
+    return best if best >= _MIN_REPEATED_LINES else 0

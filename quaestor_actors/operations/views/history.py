@@ -7,93 +7,99 @@ from dataclasses import dataclass
 from datetime import datetime, tzinfo
 from typing import Any, Final
 
-from quaestor_actors.core.changes.history import Entry, Past, Result
+from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
 from quaestor_actors.core.changes.verdict import describe_steps
-from quaestor_actors.operations.views.explain import labelled
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, Piece, ShownList, Tier
-from quaestor_actors.operations.views.text import NOTHING, age, moment, printable, words
-from quaestor_actors.operations.views.wrapping import wrapped
+from quaestor_actors.operations.views.explain import format_labelled_facts
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier, TextSpan
+from quaestor_actors.operations.views.text import (
+    NO_VALUE,
+    escape_unprintable,
+    format_duration,
+    format_state,
+    format_timestamp,
+)
+from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 
-_COLOURS: Final = {
-    Result.TRIAL: Colour.YELLOW,
-    Result.CANARY: Colour.YELLOW,
-    Result.CANARY: Colour.YELLOW,
-    Result.PAUSED: Colour.RED,
-    Result.ROLLED_BACK: Colour.RED,
-    Result.ABORTED: Colour.YELLOW,
+_RESULT_COLOURS: Final = {
+    ConfigurationOutcome.TRIAL: Colour.YELLOW,
+    ConfigurationOutcome.CANARY: Colour.YELLOW,
+    ConfigurationOutcome.CANARY: Colour.YELLOW,
+    ConfigurationOutcome.PAUSED: Colour.RED,
+    ConfigurationOutcome.ROLLED_BACK: Colour.RED,
+    ConfigurationOutcome.ABORTED: Colour.YELLOW,
 }
-_COLOURS_OF_LINES: Final = {"+": Colour.GREEN, "-": Colour.RED}
+_DIFF_COLOURS: Final = {"+": Colour.GREEN, "-": Colour.RED}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryRow:
-    """An entry, and whether it is in force."""
+    """An entry of the configuration history, and whether it is in force."""
 
-    entry: Entry
+    entry: HistoryEntry
     is_in_force: bool
 
     @property
     def result(self) -> str:
         """The result for people."""
-        is_proven = self.entry.result is Result.GOOD
-        return "in force" if self.is_in_force and is_proven else words(self.entry.result)
+        is_proven = self.entry.result is ConfigurationOutcome.GOOD
+        return "in force" if self.is_in_force and is_proven else format_state(self.entry.result)
 
     @property
     def colour(self) -> Colour | None:
-        """The colour of the result; none for what is past."""
-        return Colour.GREEN if self.result == "in force" else _COLOURS.get(self.entry.result)
+        """The colour of the result; None for a configuration that is no longer in force."""
+        return Colour.GREEN if self.result == "in force" else _RESULT_COLOURS.get(self.entry.result)
 
     @property
     def details(self) -> str:
-        """Why it failed, else what it has changed."""
+        """The reason why the configuration failed, or else a summary of its changes."""
         if self.entry.reason:
             return self.entry.reason
-        first, *others = self.entry.actions or (NOTHING,)
+        first, *others = self.entry.actions or (NO_VALUE,)
         return " ".join(first.split()) + (f", and {len(others)} more" if others else "")
 
 
-def history_listing(
-    past: Past, *, cluster: str, notes: Sequence[str] = (), zone: tzinfo | None = None
-) -> ShownList[HistoryRow]:
+def build_history_listing(
+    history: ConfigurationHistory, *, cluster: str, remarks: Sequence[str] = (), zone: tzinfo | None = None
+) -> OutputListing[HistoryRow]:
     """Return all entries, the newest last.
 
     Args:
-        past: the history.
+        history: the history.
         cluster: its name.
-        notes: remarks beside the list.
+        remarks: remarks beside the list.
         zone: of the times for people; None: of this machine.
     """
-    rows = _rows(past, past.entries)
-    return ShownList(
-        columns=_columns(zone),
+    rows = _build_rows(history, history.entries)
+    return OutputListing(
+        columns=_build_columns(zone),
         rows=rows,
-        document=_document(cluster, rows),
-        notes=(*(() if rows else ("no history",)), *past.unreadable, *notes),
+        document=_build_document(cluster, rows),
+        remarks=(*(() if rows else ("no history",)), *history.unreadable_files, *remarks),
     )
 
 
-def entry_listing(
-    past: Past,
-    entry: Entry,
+def build_entry_listing(
+    history: ConfigurationHistory,
+    entry: HistoryEntry,
     difference: Sequence[str],
     *,
     cluster: str,
     width: int | None = None,
     zone: tzinfo | None = None,
-) -> ShownList[HistoryRow]:
+) -> OutputListing[HistoryRow]:
     """Return the screen of one entry.
 
     Args:
-        past: the history.
+        history: the history.
         entry: one of its entries.
         difference: of its files to those of the last good entry before it, line by line.
         cluster: its name.
         width: at which facts continue on the next line; None: a fact is one line.
         zone: of the times for people; None: of this machine.
     """
-    (row,) = rows = _rows(past, [entry])
+    (row,) = rows = _build_rows(history, [entry])
     facts = [
-        ("when", _time(entry.at, zone) + _duration(entry)),
+        ("when", _format_time(entry.at, zone) + _describe_trial_duration(entry)),
         ("by", entry.by),
         ("how", entry.how),
         *([("why", entry.reason)] if entry.reason else []),
@@ -101,77 +107,81 @@ def entry_listing(
         *(("file", name) for name in entry.configuration.files),
         *(("link", f"{link} -> {release}") for link, release in entry.configuration.links.items()),
     ]
-    lines: list[tuple[Piece, ...]] = [
+    lines: list[tuple[TextSpan, ...]] = [
         ((f"configuration {entry.number} of {cluster}: ", None), (row.result, row.colour)),
-        *labelled(facts, width),
+        *format_labelled_facts(facts, width),
     ]
     if entry.actions:
-        lines += _section("changes", (f"  {action}" for action in entry.actions), width)
+        lines += _format_section("changes", (f"  {action}" for action in entry.actions), width)
     if steps := describe_steps(entry.steps or ()):
-        lines += _section("steps", (f"  {number}. {step}" for number, step in enumerate(steps, 1)), width)
+        lines += _format_section("steps", (f"  {number}. {step}" for number, step in enumerate(steps, 1)), width)
     if entry.former is not None:
         title = f"difference to {entry.former}" if difference else f"no line differs from {entry.former}"
-        lines += _section(title, difference, width)
-    return ShownList(
-        columns=_columns(zone),
+        lines += _format_section(title, difference, width)
+    return OutputListing(
+        columns=_build_columns(zone),
         rows=rows,
-        document={**_document(cluster, rows), "difference": list(difference)},
-        drawing=tuple(lines),
+        document={**_build_document(cluster, rows), "difference": list(difference)},
+        custom_lines=tuple(lines),
     )
 
 
-def _section(title: str, lines: Iterable[str], width: int | None) -> Iterator[tuple[Piece, ...]]:
-    """Yield a title and lines, of which nothing is cut: each may be the one that matters."""
+def _format_section(title: str, lines: Iterable[str], width: int | None) -> Iterator[tuple[TextSpan, ...]]:
+    """Yield a title and its lines, wrapped but never cut: any line may be the one that matters."""
     yield (("", None),)
     yield ((title, None),)
     for line in lines:
-        text, colour = printable(line), _COLOURS_OF_LINES.get(line[:1])
-        for row in [text] if width is None else wrapped(text, width):
+        text, colour = escape_unprintable(line), _DIFF_COLOURS.get(line[:1])
+        for row in [text] if width is None else wrap_coloured_line(text, width):
             yield ((row, colour),)
 
 
-def _duration(entry: Entry) -> str:
-    return "" if entry.judged_at is None else f"; {words(entry.result)} after {age(entry.judged_at - entry.at)}"
+def _describe_trial_duration(entry: HistoryEntry) -> str:
+    return (
+        ""
+        if entry.judged_at is None
+        else f"; {format_state(entry.result)} after {format_duration(entry.judged_at - entry.at)}"
+    )
 
 
-def _rows(past: Past, entries: Sequence[Entry]) -> list[HistoryRow]:
-    return [HistoryRow(entry=each, is_in_force=each == past.in_force) for each in entries]
+def _build_rows(history: ConfigurationHistory, entries: Sequence[HistoryEntry]) -> list[HistoryRow]:
+    return [HistoryRow(entry=each, is_in_force=each == history.in_force) for each in entries]
 
 
-def _columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
+def _build_columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
     return (
         Column(title="NUMBER", text=lambda one: str(one.entry.number)),
         Column(
             title="WHEN",
-            text=lambda one: _time(one.entry.at, zone),
-            exact=lambda one: moment(one.entry.at),
-            tier=Tier.SMALL,
+            text=lambda one: _format_time(one.entry.at, zone),
+            exact_text=lambda one: format_timestamp(one.entry.at),
+            tier=TableTier.SMALL,
         ),
-        Column(title="BY", text=lambda one: one.entry.by, tier=Tier.CONDENSED),
-        Column(title="HOW", text=lambda one: one.entry.how, tier=Tier.FULL),
+        Column(title="BY", text=lambda one: one.entry.by, tier=TableTier.CONDENSED),
+        Column(title="HOW", text=lambda one: one.entry.how, tier=TableTier.FULL),
         Column(title="RESULT", text=lambda one: one.result, colour=lambda one: one.colour),
-        Column(title="DETAILS", text=lambda one: one.details, takes_rest=True),
+        Column(title="DETAILS", text=lambda one: one.details, is_flexible=True),
     )
 
 
-def _time(at: float, zone: tzinfo | None) -> str:
+def _format_time(at: float, zone: tzinfo | None) -> str:
     return f"{datetime.fromtimestamp(at).astimezone(zone):%Y-%m-%d %H:%M:%S}"
 
 
-def _document(cluster: str, rows: Sequence[HistoryRow]) -> dict[str, Any]:
+def _build_document(cluster: str, rows: Sequence[HistoryRow]) -> dict[str, Any]:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,
         "entries": [
             {
                 "number": each.entry.number,
-                "at": moment(each.entry.at),
+                "at": format_timestamp(each.entry.at),
                 "by": each.entry.by,
                 "how": each.entry.how,
                 "in_force": each.is_in_force,
                 "result": each.entry.result.value,
                 "reason": each.entry.reason,
-                "judged_at": None if each.entry.judged_at is None else moment(each.entry.judged_at),
+                "judged_at": None if each.entry.judged_at is None else format_timestamp(each.entry.judged_at),
                 "former": each.entry.former,
                 "canary": None if each.entry.canary is None else str(each.entry.canary),
                 "actions": list(each.entry.actions),

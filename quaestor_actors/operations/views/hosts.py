@@ -7,9 +7,21 @@ from dataclasses import dataclass
 from typing import Any
 
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, Tier, since_column, state_column
-from quaestor_actors.operations.views.status import ClusterStatus, coordinator_of, difference_lines, host_document
-from quaestor_actors.operations.views.text import NOTHING, age
+from quaestor_actors.operations.views.listing import (
+    SCHEMA_VERSION,
+    Column,
+    OutputListing,
+    TableTier,
+    build_since_column,
+    build_state_column,
+)
+from quaestor_actors.operations.views.status import (
+    ClusterStatus,
+    build_host_document,
+    describe_host_differences,
+    find_coordinator,
+)
+from quaestor_actors.operations.views.text import NO_VALUE, format_duration
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,48 +29,48 @@ class HostRow:
     """A host, and whether it coordinates the others."""
 
     view: HostView
-    coordinates: bool | None
-    """None: the coordinator is not known."""
+    is_coordinator: bool | None
+    """Whether this host is the coordinator; None if the coordinator is unknown."""
 
     @property
-    def members(self) -> str:
-        """How many of the host's members serve: `3/4`."""
+    def serving_ratio(self) -> str:
+        """The number of the host's members that are serving, and the total: `3/4`."""
         if self.view.tree is None:
-            return NOTHING
+            return NO_VALUE
         members = self.view.tree.members
         services = [member for member in members if member.job is None]
         return f"{sum(member.state == 'serving' for member in services)}/{len(services)}"
 
-    def why(self, now: float) -> str:
+    def describe_reason(self, now: float) -> str:
         """Return why the host is in its state, and how old its last answer is if it does not answer."""
         is_old = not self.view.is_current and self.view.tree_at is not None
-        last = f"members as of {age(now - (self.view.tree_at or now))} ago" if is_old else ""
+        last = f"members as of {format_duration(now - (self.view.tree_at or now))} ago" if is_old else ""
         return "; ".join(filter(None, (self.view.reason, last)))
 
 
-def hosts_listing(status: ClusterStatus) -> ShownList[HostRow]:
+def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
     """Return the hosts in the order of the configuration."""
-    coordinator = coordinator_of(status)
+    coordinator = find_coordinator(status)
     rows = [
-        HostRow(view=host, coordinates=None if coordinator is None else host.name == coordinator)
+        HostRow(view=host, is_coordinator=None if coordinator is None else host.name == coordinator)
         for host in status.hosts
     ]
-    return _listing(
+    return _build_listing(
         rows,
         cluster=status.tree.cluster,
         own=status.own_host,
         coordinator=coordinator,
-        differences=difference_lines(status.hosts),
+        differences=describe_host_differences(status.hosts),
         now=status.now,
     )
 
 
-def no_hosts_listing(cluster: str) -> ShownList[HostRow]:
+def build_empty_hosts_listing(cluster: str) -> OutputListing[HostRow]:
     """Return the empty list of a cluster that runs on one machine."""
-    return _listing((), cluster=cluster, own="", coordinator=None, differences=(), now=0.0)
+    return _build_listing((), cluster=cluster, own="", coordinator=None, differences=(), now=0.0)
 
 
-def _listing(
+def _build_listing(
     rows: Sequence[HostRow],
     *,
     cluster: str,
@@ -66,9 +78,9 @@ def _listing(
     coordinator: str | None,
     differences: tuple[str, ...],
     now: float,
-) -> ShownList[HostRow]:
-    return ShownList(
-        columns=_columns(now),
+) -> OutputListing[HostRow]:
+    return OutputListing(
+        columns=_build_columns(now),
         rows=rows,
         document={
             "schemaVersion": SCHEMA_VERSION,
@@ -76,34 +88,34 @@ def _listing(
             "host": own,
             "coordinator": coordinator,
             "differences": list(differences),
-            "hosts": [_document(row, now) for row in rows],
+            "hosts": [_build_row_document(row, now) for row in rows],
         },
-        head=differences,
-        notes=() if rows else (f"the cluster {cluster!r} runs on this machine alone",),
+        header_lines=differences,
+        remarks=() if rows else (f"the cluster {cluster!r} runs on this machine alone",),
     )
 
 
-def _document(row: HostRow, now: float) -> dict[str, Any]:
+def _build_row_document(row: HostRow, now: float) -> dict[str, Any]:
     members = None if row.view.tree is None else [each for each in row.view.tree.members if each.job is None]
     return {
-        **host_document(row.view, now),
+        **build_host_document(row.view, now),
         "members": None if members is None else len(members),
         "serving": None if members is None else sum(member.state == "serving" for member in members),
-        "coordinates": row.coordinates,
+        "coordinates": row.is_coordinator,
     }
 
 
-def _columns(now: float) -> tuple[Column[HostRow], ...]:
+def _build_columns(now: float) -> tuple[Column[HostRow], ...]:
     return (
         Column(title="HOST", text=lambda one: one.view.name),
-        Column(title="ADDRESS", text=lambda one: one.view.address, tier=Tier.FULL),
-        state_column(lambda one: one.view.state),
-        since_column(lambda one: one.view.since, now, tier=Tier.CONDENSED),
-        Column(title="MEMBERS", text=lambda one: one.members),
+        Column(title="ADDRESS", text=lambda one: one.view.address, tier=TableTier.FULL),
+        build_state_column(lambda one: one.view.state),
+        build_since_column(lambda one: one.view.since, now, tier=TableTier.CONDENSED),
+        Column(title="MEMBERS", text=lambda one: one.serving_ratio),
         Column(
             title="COORDINATOR",
-            text=lambda one: {True: "yes", False: NOTHING, None: "?"}[one.coordinates],
-            tier=Tier.CONDENSED,
+            text=lambda one: {True: "yes", False: NO_VALUE, None: "?"}[one.is_coordinator],
+            tier=TableTier.CONDENSED,
         ),
-        Column(title="WHY", text=lambda one: one.why(now), takes_rest=True),
+        Column(title="WHY", text=lambda one: one.describe_reason(now), is_flexible=True),
     )

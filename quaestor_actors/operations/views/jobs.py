@@ -4,23 +4,28 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from quaestor_actors.core.job.words import summary
-from quaestor_actors.operations.views.text import age, clock_time, moment, moment_or_none
+from quaestor_actors.core.job.formatting import summarize_run
+from quaestor_actors.operations.views.text import (
+    format_clock_time,
+    format_duration,
+    format_optional_timestamp,
+    format_timestamp,
+)
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import JobView
-    from quaestor_actors.core.job.record import Run
+    from quaestor_actors.core.job.record import JobRun
 
-STATES: Final = frozenset({"running", "idle", "paused"})
+JOB_STATES: Final = frozenset({"running", "idle", "paused"})
 """The words for the states of a job that differ from those of a service."""
 
 
-def job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
+def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
     """Return the schedule and the runs of a job, each line with its label; the newest run comes first."""
     schedule = "manual" if job.schedule is None else f"{job.schedule} ({job.time_zone})"
-    succeeded = "never" if job.succeeded_at is None else f"{age(now - job.succeeded_at)} ago"
+    succeeded = "never" if job.succeeded_at is None else f"{format_duration(now - job.succeeded_at)} ago"
     totals = ", ".join(f"{count} {outcome}" for outcome, count in job.totals)
-    runs = [f"{clock_time(run.at)}  {summary(run)}" for run in reversed(job.runs)] or ["none yet"]
+    runs = [f"{format_clock_time(run.at)}  {summarize_run(run)}" for run in reversed(job.runs)] or ["none yet"]
     return [
         ("schedule", schedule),
         ("succeeded", f"{succeeded}; in all: {totals}" if totals else succeeded),
@@ -28,27 +33,27 @@ def job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
     ]
 
 
-def job_document(job: JobView | None) -> dict[str, Any] | None:
+def build_job_document(job: JobView | None) -> dict[str, Any] | None:
     """Return a job as plain data; None for a service."""
     if job is None:
         return None
     return {
         "schedule": job.schedule,
         "time_zone": job.time_zone,
-        "next_run": moment_or_none(job.next_at),
+        "next_run": format_optional_timestamp(job.next_at),
         "paused": job.paused,
-        "last_success": moment_or_none(job.succeeded_at),
+        "last_success": format_optional_timestamp(job.succeeded_at),
         "totals": dict(job.totals),
-        "runs": [_run_document(run) for run in job.runs],
+        "runs": [_build_run_document(run) for run in job.runs],
     }
 
 
-def _run_document(run: Run) -> dict[str, Any]:
+def _build_run_document(run: JobRun) -> dict[str, Any]:
     return {
         "number": run.number,
         "outcome": run.outcome,
-        "at": moment(run.at),
-        "due_at": moment_or_none(run.due_at),
+        "at": format_timestamp(run.at),
+        "due_at": format_optional_timestamp(run.due_at),
         "cluster_host": run.host or None,
         "duration_s": None if run.duration_s is None else round(run.duration_s, 3),
         "exit_code": run.exit_code,

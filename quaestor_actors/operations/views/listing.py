@@ -1,7 +1,7 @@
-"""A list and its forms: a table that fits the terminal, all columns, TSV, JSON and YAML. Pure functions.
+"""A listing and its formats: a table that fits the terminal, all columns, TSV, JSON and YAML. Pure functions.
 
 A list declares its columns once. A table has four tiers: full, condensed, small and mini; the first one that fits is
-taken. The column that takes the rest is cut with an ellipsis. No line of a table is ever wrapped. Without a width
+taken. The flexible column is cut with an ellipsis. No line of a table is ever wrapped. Without a width
 nothing is cut, so that a search finds everything.
 """
 
@@ -15,38 +15,40 @@ from typing import Any, Generic, TypeVar, assert_never
 
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
-    NOTHING,
-    age,
-    beginning,
-    cut,
-    moment,
-    printable,
-    width_of,
-    words,
+    NO_VALUE,
+    clip_to_width,
+    escape_unprintable,
+    format_duration,
+    format_state,
+    format_timestamp,
+    measure_width,
+    truncate,
 )
 
 Row = TypeVar("Row")
 
 SCHEMA_VERSION = 1
-"""Of every document in JSON and YAML; within a version fields are only added."""
+"""The schema version of every JSON and YAML document. Within a version, fields are only added."""
 
-GAP = 2
-"""Cells between two columns."""
+COLUMN_GAP = 2
+"""The number of terminal cells between two columns."""
 
-REST_AT_LEAST = 16
-"""Cells for the column that takes the rest, if it needs them; with less room the next smaller tier is taken."""
-ROOMS = (48, 32, REST_AT_LEAST)
-"""The same for a column whose beginning matters more than most other columns: the first of these for which there is a
-tier above the smallest. No beginning needs more than it is long."""
+MIN_FLEXIBLE_WIDTH = 16
+"""The minimum width of a flexible column that needs it. With less space, the next smaller tier is used."""
+PREFERRED_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_WIDTH)
+"""The widths to try for a flexible column whose prefix matters more than most other columns.
+
+The first width that allows a tier above the smallest is used. No prefix gets more than its own length.
+"""
 
 
-class Form(StrEnum):
-    """What `-o` chooses."""
+class OutputFormat(StrEnum):
+    """The output formats that `-o` can choose."""
 
     TABLE = "table"
-    """For people; on a terminal it fits the width."""
+    """A table for people. On a terminal it fits the width."""
     WIDE = "wide"
-    """For people: all columns, and nothing is cut."""
+    """A table for people with all columns, in which nothing is cut."""
     JSON = "json"
     YAML = "yaml"
     TSV = "tsv"
@@ -55,34 +57,34 @@ class Form(StrEnum):
     @property
     def is_for_people(self) -> bool:
         """Whether remarks are printed beside the list."""
-        return self in {Form.TABLE, Form.WIDE}
+        return self in {OutputFormat.TABLE, OutputFormat.WIDE}
 
 
-class Tier(IntEnum):
-    """The smallest tier of a table that has a column."""
+class TableTier(IntEnum):
+    """A level of detail of a table. Each column names the smallest tier that shows it."""
 
     MINI = 0
-    """The column is always there."""
+    """The tier of columns that are always shown."""
     SMALL = 1
-    """The column is there unless the table is very narrow."""
+    """The tier of columns that are shown unless the table is very narrow."""
     CONDENSED = 2
     FULL = 3
     WIDE = 4
-    """The column is only in the forms `wide` and `tsv`."""
+    """The tier of columns that appear only in the formats `wide` and `tsv`."""
 
 
 class Colour(StrEnum):
     """The colour of a state: the parameter of the terminal's SGR command."""
 
     GREEN = "32"
-    """Serves."""
+    """The colour of a serving state."""
     YELLOW = "33"
-    """Neither serves nor has failed."""
+    """The colour of a state that is neither serving nor failed."""
     RED = "31"
-    """Has failed."""
+    """The colour of a failed state."""
 
 
-Piece = tuple[str, Colour | None]
+TextSpan = tuple[str, Colour | None]
 """A part of a line, and its colour."""
 
 
@@ -92,82 +94,82 @@ class Column(Generic[Row]):
 
     title: str
     text: Callable[[Row], str]
-    """The value for people."""
-    tier: Tier = Tier.MINI
-    takes_rest: bool = False
-    """The column gets the width that the others leave, and is cut first. At most one column of a list does so."""
-    beginning: Callable[[Row], str] | None = None
-    """Of the column that takes the rest: the part of the value for which other columns give way."""
-    exact: Callable[[Row], str] | None = None
-    """The value for machines, in the form `tsv`; None: the same as for people."""
-    in_terminal: Callable[[Row], str] | None = None
-    """The value in a table that has a width, where no program reads it; None: the same as elsewhere."""
+    """The function that returns a row's value for people."""
+    tier: TableTier = TableTier.MINI
+    is_flexible: bool = False
+    """Whether the column gets the width that the others leave, and is cut first. At most one is flexible."""
+    key_prefix: Callable[[Row], str] | None = None
+    """For a flexible column: the function that returns the prefix for which other columns give way."""
+    exact_text: Callable[[Row], str] | None = None
+    """The function that returns a row's value in the format `tsv`; None: the same as for people."""
+    terminal_text: Callable[[Row], str] | None = None
+    """The function that returns a row's value in a terminal, where no program reads it; None: as elsewhere."""
     colour: Callable[[Row], Colour | None] | None = None
-    is_telling: Callable[[Row], bool] | None = None
-    """The form `table` omits the column unless this is true for a row; None: the column is never omitted."""
+    is_informative: Callable[[Row], bool] | None = None
+    """A predicate on rows. The format `table` omits the column if no row satisfies it; None: never."""
     is_last_in_tsv: bool = False
-    """It is newer than the columns after it, whose places programs know."""
+    """Whether TSV puts the column last, as it is newer than columns whose positions programs rely on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ShownList(Generic[Row]):
-    """A list at one moment, ready to be shown in any form."""
+class OutputListing(Generic[Row]):
+    """A snapshot of rows with their columns, ready to be rendered in any format."""
 
     columns: Sequence[Column[Row]]
     rows: Sequence[Row]
     document: Mapping[str, Any] | Callable[[], Mapping[str, Any]]
-    """Everything, as plain data for JSON and YAML; or a function that returns it, if that takes long."""
-    head: tuple[str, ...] = ()
-    """Lines above the table, in the forms for people."""
-    drawing: tuple[tuple[Piece, ...], ...] | None = None
-    """Lines that replace the table in the form `table`; None: it shows the table."""
-    notes: tuple[str, ...] = ()
-    """Remarks on standard error, in the forms for people."""
+    """The whole content as plain data for JSON and YAML, or a function that builds it if that is slow."""
+    header_lines: tuple[str, ...] = ()
+    """The lines above the table, in the formats for people."""
+    custom_lines: tuple[tuple[TextSpan, ...], ...] | None = None
+    """The lines that replace the table in the format `table`; None: the table is shown."""
+    remarks: tuple[str, ...] = ()
+    """The remarks that are printed on standard error, in the formats for people."""
 
 
-def document_of(listing: ShownList[Any]) -> Mapping[str, Any]:
+def resolve_document(listing: OutputListing[Any]) -> Mapping[str, Any]:
     """Return everything in a list as plain data."""
     return listing.document() if callable(listing.document) else listing.document
 
 
-_SERVING = frozenset({"serving", "running", "succeeded", "SERVING", "here", "joined", "restored"})
-_FAILED = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost", "missed", "ejected"})
-_AT_REST = frozenset({"stopped", "done", "idle", "paused"})
+_SERVING_STATES = frozenset({"serving", "running", "succeeded", "SERVING", "here", "joined", "restored"})
+_FAILED_STATES = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost", "missed", "ejected"})
+_INACTIVE_STATES = frozenset({"stopped", "done", "idle", "paused"})
 
 
-def colour_of_state(state: str) -> Colour | None:
+def choose_state_colour(state: str) -> Colour | None:
     """Return green for serving, red for failed, no colour for ended on purpose, and yellow for everything else."""
-    if state in _SERVING:
+    if state in _SERVING_STATES:
         return Colour.GREEN
-    if state in _FAILED:
+    if state in _FAILED_STATES:
         return Colour.RED
-    return None if state in _AT_REST else Colour.YELLOW
+    return None if state in _INACTIVE_STATES else Colour.YELLOW
 
 
-def state_column(state: Callable[[Row], str], *, text: Callable[[Row], str] | None = None) -> Column[Row]:
-    """Return the column of a state, in its colour and for people in words, or in a terminal as this text."""
+def build_state_column(state: Callable[[Row], str], *, text: Callable[[Row], str] | None = None) -> Column[Row]:
+    """Return a coloured STATE column. In a terminal it shows `text`, if that is given."""
     return Column(
         title="STATE",
-        text=lambda row: words(state(row)),
-        in_terminal=text,
-        exact=state,
-        colour=lambda row: colour_of_state(state(row)),
+        text=lambda row: format_state(state(row)),
+        terminal_text=text,
+        exact_text=state,
+        colour=lambda row: choose_state_colour(state(row)),
     )
 
 
-def since_column(since: Callable[[Row], float | None], now: float, *, tier: Tier) -> Column[Row]:
+def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableTier) -> Column[Row]:
     """Return the column of how long a state has lasted; for machines it has the time at which the state began."""
     return Column(
         title="SINCE",
-        text=lambda row: NOTHING if (at := since(row)) is None else age(now - at),
-        exact=lambda row: NOTHING if (at := since(row)) is None else moment(at),
+        text=lambda row: NO_VALUE if (at := since(row)) is None else format_duration(now - at),
+        exact_text=lambda row: NO_VALUE if (at := since(row)) is None else format_timestamp(at),
         tier=tier,
     )
 
 
-def rendered(
-    listing: ShownList[Any],
-    form: Form,
+def render_listing(
+    listing: OutputListing[Any],
+    form: OutputFormat,
     *,
     width: int | None = None,
     has_colours: bool = False,
@@ -183,137 +185,156 @@ def rendered(
         is_compact: JSON in one line, and YAML as one document of several.
     """
     match form:
-        case Form.TABLE:
-            return "\n".join(_table_or_drawing(listing, width=width, has_colours=has_colours))
-        case Form.WIDE:
-            body = wide_lines(listing.columns, listing.rows, has_colours=has_colours)
-            return "\n".join(_below_head(listing, body, width=None))
-        case Form.JSON:
-            return json.dumps(document_of(listing), indent=None if is_compact else 2)
-        case Form.YAML:
-            return _yaml(listing, is_one_of_many=is_compact)
-        case Form.TSV:
-            return "\n".join(tsv_lines(listing.columns, listing.rows))
+        case OutputFormat.TABLE:
+            return "\n".join(_render_table_or_lines(listing, width=width, has_colours=has_colours))
+        case OutputFormat.WIDE:
+            body = render_wide_table(listing.columns, listing.rows, has_colours=has_colours)
+            return "\n".join(_prepend_header(listing, body, width=None))
+        case OutputFormat.JSON:
+            return json.dumps(resolve_document(listing), indent=None if is_compact else 2)
+        case OutputFormat.YAML:
+            return _render_yaml(listing, is_one_of_many=is_compact)
+        case OutputFormat.TSV:
+            return "\n".join(render_tsv(listing.columns, listing.rows))
         case _:
             assert_never(form)
 
 
-def _table_or_drawing(listing: ShownList[Any], *, width: int | None, has_colours: bool) -> list[str]:
-    if listing.drawing is None:
-        body = table_lines(listing.columns, listing.rows, width=width, has_colours=has_colours)
+def _render_table_or_lines(listing: OutputListing[Any], *, width: int | None, has_colours: bool) -> list[str]:
+    if listing.custom_lines is None:
+        body = render_table(listing.columns, listing.rows, width=width, has_colours=has_colours)
     else:
-        body = [drawn_line(pieces, width=width, has_colours=has_colours) for pieces in listing.drawing]
-    return _below_head(listing, body, width=width)
+        body = [render_line(pieces, width=width, has_colours=has_colours) for pieces in listing.custom_lines]
+    return _prepend_header(listing, body, width=width)
 
 
-def _below_head(listing: ShownList[Any], body: list[str], *, width: int | None) -> list[str]:
-    head = [drawn_line(((line, None),), width=width, has_colours=False) for line in listing.head]
+def _prepend_header(listing: OutputListing[Any], body: list[str], *, width: int | None) -> list[str]:
+    head = [render_line(((line, None),), width=width, has_colours=False) for line in listing.header_lines]
     return [*head, *([""] if head and body else []), *body]
 
 
-def _yaml(listing: ShownList[Any], *, is_one_of_many: bool) -> str:
+def _render_yaml(listing: OutputListing[Any], *, is_one_of_many: bool) -> str:
     # Only this form needs the library.
     import yaml
 
-    plain = json.loads(json.dumps(document_of(listing)))
+    plain = json.loads(json.dumps(resolve_document(listing)))
     text: str = yaml.safe_dump(plain, sort_keys=False, width=1_000_000, explicit_start=is_one_of_many)
     return text.rstrip("\n")
 
 
-def drawn_line(pieces: Sequence[Piece], *, width: int | None, has_colours: bool) -> str:
-    """Return a line that consists of pieces."""
-    texts = [printable(text) for text, _ in pieces]
-    needed = sum(map(width_of, texts))
+def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: bool) -> str:
+    """Join coloured spans into one line, cut to the width."""
+    texts = [escape_unprintable(text) for text, _ in pieces]
+    needed = sum(map(measure_width, texts))
     is_cut = width is not None and needed > width
     left = needed if width is None or not is_cut else width - 1
     line = ""
     for text, (_, colour) in zip(texts, pieces, strict=True):
-        line += _coloured(beginning(text, left), colour if has_colours else None)
-        left = max(0, left - width_of(text))
+        line += _apply_colour(clip_to_width(text, left), colour if has_colours else None)
+        left = max(0, left - measure_width(text))
     return line + ELLIPSIS if is_cut else line
 
 
-def table_lines(
+def render_table(
     columns: Sequence[Column[Any]], rows: Sequence[Any], *, width: int | None, has_colours: bool
 ) -> list[str]:
     """Return the header and a line for each row, none of them longer than the width; nothing without rows."""
-    telling = [column for column in columns if column.is_telling is None or any(map(column.is_telling, rows))]
-    cells = _cells_of(telling, rows, in_terminal=width is not None)
-    natural = _natural_widths(cells)
-    places = _places(telling, natural, _beginning(telling, rows), width)
-    shown = [telling[at] for at in places]
-    cells = [tuple(line[at] for at in places) for line in cells]
-    return _lines(shown, rows, cells, _fitted(shown, [natural[at] for at in places], width), has_colours=has_colours)
+    informative_columns = [
+        column for column in columns if column.is_informative is None or any(map(column.is_informative, rows))
+    ]
+    cells = _build_cells(informative_columns, rows, in_terminal=width is not None)
+    natural = _compute_natural_widths(cells)
+    indexes = _select_column_indexes(
+        informative_columns, natural, _measure_key_prefix(informative_columns, rows), width
+    )
+    visible_columns = [informative_columns[at] for at in indexes]
+    cells = [tuple(line[at] for at in indexes) for line in cells]
+    return _render_rows(
+        visible_columns,
+        rows,
+        cells,
+        _fit_column_widths(visible_columns, [natural[at] for at in indexes], width),
+        has_colours=has_colours,
+    )
 
 
-def _beginning(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> int:
-    """Return the width of the longest beginning that matters; 0 if there is none."""
-    texts = (printable(column.beginning(row)) for column in columns if column.beginning is not None for row in rows)
-    return max(map(width_of, texts), default=0)
+def _measure_key_prefix(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> int:
+    """Return the width of the longest key prefix; 0 if no column has one."""
+    texts = (
+        escape_unprintable(column.key_prefix(row))
+        for column in columns
+        if column.key_prefix is not None
+        for row in rows
+    )
+    return max(map(measure_width, texts), default=0)
 
 
-def _places(columns: Sequence[Column[Any]], natural: Sequence[int], beginning: int, width: int | None) -> list[int]:
-    """Return the places of the columns that are shown: those of the largest tier that leaves enough room."""
-    for room in ROOMS:
-        least = max(REST_AT_LEAST, min(room, beginning))
-        for tier in (Tier.FULL, Tier.CONDENSED, Tier.SMALL):
-            places = [at for at, column in enumerate(columns) if column.tier <= tier]
-            if width is None or _least_width(columns, natural, places, least) <= width:
-                return places
-    return [at for at, column in enumerate(columns) if column.tier is Tier.MINI]
+def _select_column_indexes(
+    columns: Sequence[Column[Any]], natural: Sequence[int], prefix_width: int, width: int | None
+) -> list[int]:
+    """Return the indexes of the columns to show: those of the largest tier that leaves enough space."""
+    for preferred_width in PREFERRED_PREFIX_WIDTHS:
+        least = max(MIN_FLEXIBLE_WIDTH, min(preferred_width, prefix_width))
+        for tier in (TableTier.FULL, TableTier.CONDENSED, TableTier.SMALL):
+            indexes = [at for at, column in enumerate(columns) if column.tier <= tier]
+            if width is None or _compute_min_width(columns, natural, indexes, least) <= width:
+                return indexes
+    return [at for at, column in enumerate(columns) if column.tier is TableTier.MINI]
 
 
-def wide_lines(columns: Sequence[Column[Any]], rows: Sequence[Any], *, has_colours: bool) -> list[str]:
+def render_wide_table(columns: Sequence[Column[Any]], rows: Sequence[Any], *, has_colours: bool) -> list[str]:
     """Return the header and a line for each row, with all columns and nothing cut; nothing without rows."""
-    cells = _cells_of(columns, rows, in_terminal=False)
-    return _lines(columns, rows, cells, _natural_widths(cells), has_colours=has_colours)
+    cells = _build_cells(columns, rows, in_terminal=False)
+    return _render_rows(columns, rows, cells, _compute_natural_widths(cells), has_colours=has_colours)
 
 
-def tsv_lines(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> list[str]:
-    r"""Return the header and a line for each row, all columns, separated by tabs; `\` escapes unprintable letters."""
+def render_tsv(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> list[str]:
+    r"""Return the header and a line for each row, all columns, tab-separated; `\` escapes unprintable characters."""
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
-        values = ((column.exact or column.text)(row) for column in columns)
-        lines.append("\t".join(printable(value.replace("\\", "\\\\")) for value in values))
+        values = ((column.exact_text or column.text)(row) for column in columns)
+        lines.append("\t".join(escape_unprintable(value.replace("\\", "\\\\")) for value in values))
     return lines
 
 
-def _coloured(text: str, colour: Colour | None) -> str:
+def _apply_colour(text: str, colour: Colour | None) -> str:
     return text if colour is None or not text else f"\x1b[{colour.value}m{text}\x1b[0m"
 
 
-def _cells_of(columns: Sequence[Column[Any]], rows: Sequence[Any], *, in_terminal: bool) -> list[tuple[str, ...]]:
+def _build_cells(columns: Sequence[Column[Any]], rows: Sequence[Any], *, in_terminal: bool) -> list[tuple[str, ...]]:
     """Return the header and all rows as text."""
     header = tuple(column.title for column in columns)
-    texts = [column.in_terminal if in_terminal and column.in_terminal else column.text for column in columns]
-    return [header, *(tuple(printable(text(row)) for text in texts) for row in rows)]
+    texts = [column.terminal_text if in_terminal and column.terminal_text else column.text for column in columns]
+    return [header, *(tuple(escape_unprintable(text(row)) for text in texts) for row in rows)]
 
 
-def _natural_widths(cells: Sequence[Sequence[str]]) -> list[int]:
-    return [max(map(width_of, column)) for column in zip(*cells, strict=True)]
+def _compute_natural_widths(cells: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(measure_width, column)) for column in zip(*cells, strict=True)]
 
 
-def _least_width(columns: Sequence[Column[Any]], natural: Sequence[int], places: Sequence[int], rest: int) -> int:
-    """Return the width of the columns at these places if the one that takes the rest has no more than it needs."""
-    least = (min(natural[at], rest) if columns[at].takes_rest else natural[at] for at in places)
-    return sum(least) + GAP * (len(places) - 1)
+def _compute_min_width(
+    columns: Sequence[Column[Any]], natural: Sequence[int], indexes: Sequence[int], flexible_width: int
+) -> int:
+    """Return the total width of the columns at these indexes, with the flexible column at its minimum."""
+    least = (min(natural[at], flexible_width) if columns[at].is_flexible else natural[at] for at in indexes)
+    return sum(least) + COLUMN_GAP * (len(indexes) - 1)
 
 
-def _fitted(columns: Sequence[Column[Any]], natural: Sequence[int], width: int | None) -> list[int]:
-    """Return the widths of the columns; the column that takes the rest shrinks first, then the rightmost ones."""
+def _fit_column_widths(columns: Sequence[Column[Any]], natural: Sequence[int], width: int | None) -> list[int]:
+    """Return the widths of the columns. The flexible column shrinks first, then the rightmost ones."""
     if width is None:
         return list(natural)
-    surplus = sum(natural) + GAP * (len(columns) - 1) - width
+    surplus = sum(natural) + COLUMN_GAP * (len(columns) - 1) - width
     widths, left = [], width
     for column, wanted in zip(columns, natural, strict=True):
-        size = max(0, wanted - max(0, surplus)) if column.takes_rest else wanted
+        size = max(0, wanted - max(0, surplus)) if column.is_flexible else wanted
         widths.append(max(0, min(size, left)))
-        left -= widths[-1] + GAP
+        left -= widths[-1] + COLUMN_GAP
     return widths
 
 
-def _lines(
+def _render_rows(
     columns: Sequence[Column[Any]],
     rows: Sequence[Any],
     cells: Sequence[Sequence[str]],
@@ -323,19 +344,19 @@ def _lines(
 ) -> list[str]:
     if not rows:
         return []
-    fitted = [[cut(cell, width) for cell, width in zip(line, widths, strict=True)] for line in cells]
-    lines = [_padded(fitted[0], widths)]
+    fitted = [[truncate(cell, width) for cell, width in zip(line, widths, strict=True)] for line in cells]
+    lines = [_pad_cells(fitted[0], widths)]
     for row, line in zip(rows, fitted[1:], strict=True):
         colours = [column.colour(row) if has_colours and column.colour else None for column in columns]
-        lines.append(_padded(line, widths, colours))
+        lines.append(_pad_cells(line, widths, colours))
     return lines
 
 
-def _padded(cells: Sequence[str], widths: Sequence[int], colours: Sequence[Colour | None] | None = None) -> str:
+def _pad_cells(cells: Sequence[str], widths: Sequence[int], colours: Sequence[Colour | None] | None = None) -> str:
     # A terminal would wrap spaces at the end of a line that fills it.
     end = max((at for at, cell in enumerate(cells) if cell), default=-1)
     line = ""
     for at, (cell, width) in enumerate(zip(cells[: end + 1], widths, strict=False)):
-        padding = " " * (width - width_of(cell) + GAP) if at < end else ""
-        line += _coloured(cell, None if colours is None else colours[at]) + padding
+        padding = " " * (width - measure_width(cell) + COLUMN_GAP) if at < end else ""
+        line += _apply_colour(cell, None if colours is None else colours[at]) + padding
     return line

@@ -8,95 +8,103 @@ from textwrap import wrap
 from typing import Any
 
 from quaestor_actors.actors.messages.view import MemberView, TreeView
-from quaestor_actors.core.changes.confirmation import digest_plan, join_digests
-from quaestor_actors.core.changes.plan import Action, Plan, summed_up
-from quaestor_actors.core.hosts.selector import on_host
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, document_of
-from quaestor_actors.operations.views.status import members_in_order
-from quaestor_actors.operations.views.text import printable, words
+from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_digests
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction, summarize_actions
+from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, resolve_document
+from quaestor_actors.operations.views.status import sort_members
+from quaestor_actors.operations.views.text import escape_unprintable, format_state
 
-_COLUMNS: tuple[Column[Action], ...] = (
+_COLUMNS: tuple[Column[PlanAction], ...] = (
     Column(title="ACTION", text=lambda one: one.verb),
     Column(title="SUBJECT", text=lambda one: one.subject),
-    Column(title="WHY", text=lambda one: one.detail, takes_rest=True),
+    Column(title="WHY", text=lambda one: one.detail, is_flexible=True),
 )
 
 _INDENT = " " * 9
-"""The subject begins there."""
+"""The indent of continuation lines, which aligns them with the subject."""
 
-_UNDER_WAY = {"pending": "start", "starting": "start", "draining": "stop", "stopping": "stop"}
-"""The action under way with a member, by the member's state."""
+_ACTION_BY_STATE = {"pending": "start", "starting": "start", "draining": "stop", "stopping": "stop"}
+"""The action that is in progress for a member, by the member's state."""
 
 
-def under_way(tree: TreeView) -> tuple[Action, ...]:
+def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
     """Return the actions that a cluster has not finished yet, or not begun, for the configuration in force."""
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
     return tuple(
-        Action(subject=one.member, verb="replace", detail=_how_far(one))
+        PlanAction(subject=one.member, verb="replace", detail=_describe_progress(one))
         if one.member in to_replace
-        else Action(subject=one.member, verb=_UNDER_WAY[one.state], detail=_how_far(one))
-        for one in members_in_order(tree)
-        if one.member in to_replace or one.state in _UNDER_WAY
+        else PlanAction(subject=one.member, verb=_ACTION_BY_STATE[one.state], detail=_describe_progress(one))
+        for one in sort_members(tree)
+        if one.member in to_replace or one.state in _ACTION_BY_STATE
     )
 
 
-def _how_far(one: MemberView) -> str:
-    if one.state in _UNDER_WAY:
-        return f"under way: {words(one.state)}: {one.reason}"
+def _describe_progress(one: MemberView) -> str:
+    if one.state in _ACTION_BY_STATE:
+        return f"under way: {format_state(one.state)}: {one.reason}"
     return "not begun, as it is not its turn yet"
 
 
-def plan_listing(
-    plan: Plan,
+def build_plan_listing(
+    plan: ChangePlan,
     *,
     cluster: str,
     file: str,
     remarks: tuple[str, ...] = (),
-    doing: tuple[Action, ...] = (),
+    unfinished_actions: tuple[PlanAction, ...] = (),
     width: int | None = None,
     host: str = "",
-) -> ShownList[Action]:
-    """Return a plan that can be carried out.
+) -> OutputListing[PlanAction]:
+    """Return the listing of a plan that can be carried out.
 
     Args:
         plan: the changes.
         cluster: its name.
         file: the new configuration.
         remarks: on the new configuration.
-        doing: actions for the configuration in force that are not finished.
-        width: of the terminal, in which long lines go on below; None: they stay one line.
+        unfinished_actions: actions for the configuration in force that are not finished.
+        width: of the terminal, in which long lines continue below; None: they stay one line.
         host: the host that would make the changes, if there are several to show.
     """
-    rows = located((*plan.actions, *doing), host)
+    rows = add_host_to_subjects((*plan.actions, *unfinished_actions), host)
     place = {"host": host} if host else {}
-    notes = list_steps(plan, host) if plan.actions else [unchanged(file, doing)]
+    step_lines = list_steps(plan, host) if plan.actions else [describe_empty_plan(file, unfinished_actions)]
     if plan.actions and not host:
-        notes.append(f"digest: {digest_plan(plan)}")
-    return ShownList(
+        step_lines.append(f"digest: {compute_plan_digest(plan)}")
+    return OutputListing(
         columns=_COLUMNS,
         rows=rows,
         document={
             "schemaVersion": SCHEMA_VERSION,
             "cluster": cluster,
-            "actions": [{**_document(action), **place, **_details(action)} for action in plan.actions],
+            "actions": [
+                {**_build_action_document(action), **place, **_build_action_details(action)} for action in plan.actions
+            ],
             "steps": [{"step": number, "text": text, **place} for number, text in enumerate(plan.steps, 1)],
-            "digest": digest_plan(plan),
-            "under_way": [_document(action) for action in doing],
+            "digest": compute_plan_digest(plan),
+            "under_way": [_build_action_document(action) for action in unfinished_actions],
         },
         # Lines without a header: scripts and people rely on this form.
-        drawing=tuple(
+        custom_lines=tuple(
             ((line, None),)
-            for action in located((*summed_up(plan.actions), *summed_up(doing)), host)
-            for line in _lines(str(action), width)
+            for action in add_host_to_subjects(
+                (*summarize_actions(plan.actions), *summarize_actions(unfinished_actions)), host
+            )
+            for line in _wrap_action(str(action), width)
         ),
-        notes=(*remarks, *notes),
+        remarks=(*remarks, *step_lines),
     )
 
 
-def listing_of_hosts(plans: Mapping[str, Plan], *, cluster: str, width: int | None = None) -> ShownList[Action]:
-    """Return the plans of several hosts as one list; the arguments are those of `plan_listing`."""
-    each = [plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()]
-    documents = [document_of(one) for one in each]
+def build_host_plans_listing(
+    plans: Mapping[str, ChangePlan], *, cluster: str, width: int | None = None
+) -> OutputListing[PlanAction]:
+    """Return the plans of several hosts as one list; the arguments are those of `build_plan_listing`."""
+    each = [
+        build_plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()
+    ]
+    documents = [resolve_document(one) for one in each]
     digest = join_digests(plans.values())
     has_actions = any(plan.actions for plan in plans.values())
     return replace(
@@ -107,39 +115,39 @@ def listing_of_hosts(plans: Mapping[str, Plan], *, cluster: str, width: int | No
             **{name: [entry for one in documents for entry in one[name]] for name in ("actions", "steps")},
             "digest": digest,
         },
-        drawing=tuple(line for one in each for line in one.drawing or ()),
-        notes=(*(note for one in each for note in one.notes), *((f"digest: {digest}",) if has_actions else ())),
+        custom_lines=tuple(line for one in each for line in one.custom_lines or ()),
+        remarks=(*(remark for one in each for remark in one.remarks), *((f"digest: {digest}",) if has_actions else ())),
     )
 
 
-def list_steps(plan: Plan, host: str = "") -> list[str]:
+def list_steps(plan: ChangePlan, host: str = "") -> list[str]:
     """Return a line for each step of a plan, in their order."""
     return [f"step {number}{f' on {host}' if host else ''}: {text}" for number, text in enumerate(plan.steps, 1)]
 
 
-def located(actions: Iterable[Action], host: str) -> tuple[Action, ...]:
+def add_host_to_subjects(actions: Iterable[PlanAction], host: str) -> tuple[PlanAction, ...]:
     """Return actions whose subjects have their host, as in `Worker/1@a2`; without a host they stay as they are."""
-    return tuple(replace(action, subject=on_host(action.subject, host)) for action in actions)
+    return tuple(replace(action, subject=qualify_with_host(action.subject, host)) for action in actions)
 
 
-def _lines(text: str, width: int | None) -> list[str]:
+def _wrap_action(text: str, width: int | None) -> list[str]:
     if width is None:
         return [text]
-    return wrap(printable(text), width, subsequent_indent=_INDENT, break_on_hyphens=False)
+    return wrap(escape_unprintable(text), width, subsequent_indent=_INDENT, break_on_hyphens=False)
 
 
-def unchanged(file: str, doing: tuple[Action, ...]) -> str:
+def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -> str:
     """Return the remark on a configuration that is in force: whether the cluster has finished all actions for it."""
-    if doing:
+    if unfinished_actions:
         return f"{file}: the cluster has it, and is still carrying it out"
     return f"{file}: nothing would change"
 
 
-def _document(action: Action) -> dict[str, Any]:
+def _build_action_document(action: PlanAction) -> dict[str, Any]:
     return {"action": action.verb, "subject": action.subject, "reason": action.detail}
 
 
-def _details(action: Action) -> dict[str, Any]:
+def _build_action_details(action: PlanAction) -> dict[str, Any]:
     return {
         "changes": [{"key": key, "before": before, "after": after} for key, before, after in action.changes],
         "step": action.step,

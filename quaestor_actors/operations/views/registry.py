@@ -1,4 +1,4 @@
-"""The entries of the registry: who has registered them, changes between two looks, and both as lists and text.
+"""The entries of the registry, their owners, and the changes between two polls, as lists and text.
 
 Pure functions.
 """
@@ -15,24 +15,24 @@ from typing import Any
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import NO_LEASE, KeyValue
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, ShownList, Tier
-from quaestor_actors.operations.views.text import NOTHING, printable, words
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier
+from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state
 
-UNKNOWN = "unknown"
+UNKNOWN_OWNER = "unknown"
 """The owner of an entry without a lease, or under a lease without a record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseLeft:
+class RemainingLease:
     """The lease of an entry, and the time that is left of it."""
 
     lease: int | None
-    """None: the answer did not name the lease."""
+    """The ID of the lease; None if the answer did not name it."""
     left_s: float
     ttl_s: float | None
-    """The time for which it was granted, if known."""
+    """The seconds for which the lease was granted, if known."""
 
 
 class HealthState(StrEnum):
@@ -46,12 +46,12 @@ class HealthState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Health:
+class LocationHealth:
     """The answer of a server about one of its services."""
 
     state: HealthState
     reason: str = ""
-    """Empty if it serves."""
+    """The reason for the state; empty if the service is serving."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,39 +60,39 @@ class RegistryEntry:
 
     location: Location
     owner: str
-    """The cluster that registered it, without the pid, which may change while nothing else does."""
-    record: Owner | None = None
-    """None: only `owner` is known."""
-    lease: LeaseLeft | None = None
-    """None: it has no lease, or the lease was not asked for."""
+    """The cluster that registered the location, without its pid, which may change on its own."""
+    record: LeaseOwner | None = None
+    """The owner's full record; None if only `owner` is known."""
+    lease: RemainingLease | None = None
+    """The entry's lease; None if it has none, or if the lease was not queried."""
 
     @property
     def key(self) -> str:
         """The key of the entry in a store."""
-        return location_key.key_of(self.location)
+        return location_key.build_location_key(self.location)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Contents:
-    """Everything that is registered."""
+class RegistryContents:
+    """A snapshot of all entries of the registry."""
 
     source: str
     """The server that answered: `etcd at HOST:PORT`, or `cluster NAME`."""
     entries: tuple[RegistryEntry, ...]
-    """By service, host and port."""
-    strangers: tuple[str, ...] = ()
-    """Keys in the folder of the locations that are not the key of a location."""
+    """The entries, sorted by service, host and port."""
+    foreign_keys: tuple[str, ...] = ()
+    """The keys under the locations' prefix that are not the key of a location."""
     has_leases: bool
     """Whether the source knows the leases. If not, an entry without a lease may have one."""
 
 
 class ChangeKind(StrEnum):
-    """The change of an entry."""
+    """The ways in which a registry entry can change."""
 
     ADDED = "added"
     REMOVED = "removed"
     CHANGED = "changed"
-    """It has another owner."""
+    """The entry has a new owner."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,57 +104,59 @@ class EntryChange:
     """The new entry, or the removed one."""
 
 
-def in_order(entries: Iterable[RegistryEntry]) -> tuple[RegistryEntry, ...]:
-    """Return entries by service, host and port."""
-    return tuple(sorted(entries, key=_place))
+def sort_entries(entries: Iterable[RegistryEntry]) -> tuple[RegistryEntry, ...]:
+    """Return the entries sorted by service, host and port."""
+    return tuple(sorted(entries, key=_build_sort_key))
 
 
-def _place(entry: RegistryEntry) -> tuple[str, str, int, str, bool]:
+def _build_sort_key(entry: RegistryEntry) -> tuple[str, str, int, str, bool]:
     location = entry.location
     return location.service_name, location.host_name, location.port, location.scope, location.use_tls
 
 
-def owner_of(lease: int, owners: Mapping[int, Owner]) -> tuple[str, Owner | None]:
+def find_lease_owner(lease: int, owners: Mapping[int, LeaseOwner]) -> tuple[str, LeaseOwner | None]:
     """Return the owner of a lease in words, and its record if there is one."""
     record = owners.get(lease) if lease != NO_LEASE else None
-    return (UNKNOWN if record is None else f"{record.cluster} on {record.host}"), record
+    return (UNKNOWN_OWNER if record is None else f"{record.cluster} on {record.host}"), record
 
 
-def of_stored(stored: KeyValue, owners: Mapping[int, Owner], lease: LeaseLeft | None = None) -> RegistryEntry | None:
+def parse_stored_entry(
+    key_value: KeyValue, owners: Mapping[int, LeaseOwner], lease: RemainingLease | None = None
+) -> RegistryEntry | None:
     """Return the entry of a key in the store; None if the key is not that of a location.
 
     Args:
-        stored: the key.
+        key_value: the key.
         owners: by lease.
         lease: of the key, if it was asked for.
     """
-    location = location_key.location_of(stored.key)
+    location = location_key.parse_location_key(key_value.key)
     if location is None:
         return None
-    owner, record = owner_of(stored.lease, owners)
+    owner, record = find_lease_owner(key_value.lease, owners)
     return RegistryEntry(location=location, owner=owner, record=record, lease=lease)
 
 
-def of_view(view: RegistrationView) -> RegistryEntry:
+def convert_registration_view(view: RegistrationView) -> RegistryEntry:
     """Return the entry of a location in the answer of a running cluster."""
     location = Location(
         scope=view.scope, service_name=view.service, host_name=view.host, port=view.port, use_tls=view.use_tls
     )
     left_s = view.lease_left_s
-    lease = None if left_s is None else LeaseLeft(lease=None, left_s=left_s, ttl_s=None)
+    lease = None if left_s is None else RemainingLease(lease=None, left_s=left_s, ttl_s=None)
     return RegistryEntry(location=location, owner=view.owner, lease=lease)
 
 
-def differences(before: Mapping[str, RegistryEntry], after: Mapping[str, RegistryEntry]) -> list[EntryChange]:
-    """Return the changes between two looks at the registry, by key: first the removed entries, then the others."""
-    gone = in_order(entry for key, entry in before.items() if key not in after)
-    there = in_order(after.values())
+def diff_entries(before: Mapping[str, RegistryEntry], after: Mapping[str, RegistryEntry]) -> list[EntryChange]:
+    """Return the changes between two snapshots of the registry: removed entries first, then the others."""
+    gone = sort_entries(entry for key, entry in before.items() if key not in after)
+    there = sort_entries(after.values())
     removed = [EntryChange(kind=ChangeKind.REMOVED, entry=entry) for entry in gone]
-    others = (difference(before.get(entry.key), entry) for entry in there)
+    others = (diff_entry(before.get(entry.key), entry) for entry in there)
     return [*removed, *(change for change in others if change is not None)]
 
 
-def difference(before: RegistryEntry | None, after: RegistryEntry) -> EntryChange | None:
+def diff_entry(before: RegistryEntry | None, after: RegistryEntry) -> EntryChange | None:
     """Return the change from an entry, or none, to a later one; None if people would see no difference."""
     if before is None:
         return EntryChange(kind=ChangeKind.ADDED, entry=after)
@@ -168,44 +170,44 @@ def difference(before: RegistryEntry | None, after: RegistryEntry) -> EntryChang
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryRow:
-    """A row of the list."""
+    """A row of the registry listing: an entry and its health."""
 
     entry: RegistryEntry
     has_known_lease: bool
-    """Whether an entry without a lease has none; otherwise that is not known."""
-    health: Health | None
-    """None: the service was not asked."""
+    """Whether the source reports leases, so that an entry that shows none really has none."""
+    health: LocationHealth | None
+    """The health of the service; None if it was not checked."""
 
 
-def contents_listing(
-    contents: Contents, healths: Mapping[Location, Health], *, notes: tuple[str, ...] = ()
-) -> ShownList[RegistryRow]:
+def build_registry_listing(
+    contents: RegistryContents, healths: Mapping[Location, LocationHealth], *, extra_remarks: tuple[str, ...] = ()
+) -> OutputListing[RegistryRow]:
     """Return the entries as a list.
 
     Args:
         contents: the entries.
         healths: of the services that were asked in time.
-        notes: added to the list's own remarks.
+        extra_remarks: added to the list's own remarks.
     """
-    remarks = [] if contents.entries else [f"{printable(contents.source)}: nothing is registered"]
-    if contents.strangers:
-        remarks.append(strangers_text(contents.strangers))
+    remarks = [] if contents.entries else [f"{escape_unprintable(contents.source)}: nothing is registered"]
+    if contents.foreign_keys:
+        remarks.append(describe_foreign_keys(contents.foreign_keys))
     if left := sum(entry.location not in healths for entry in contents.entries):
         remarks.append(
             f"the health of {left} of {len(contents.entries)} services is unknown: there was no time for more requests"
         )
-    return ShownList(
+    return OutputListing(
         columns=_COLUMNS,
         rows=[
             RegistryRow(entry=entry, has_known_lease=contents.has_leases, health=healths.get(entry.location))
             for entry in contents.entries
         ],
-        document=_document(contents, healths),
-        notes=(*remarks, *notes),
+        document=_build_document(contents, healths),
+        remarks=(*remarks, *extra_remarks),
     )
 
 
-_COLOURS = {
+_HEALTH_COLOURS = {
     HealthState.SERVING: Colour.GREEN,
     HealthState.NOT_SERVING: Colour.RED,
     HealthState.NO_ANSWER: Colour.RED,
@@ -218,69 +220,69 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
     Column(
         title="TLS",
         text=lambda one: "yes" if one.entry.location.use_tls else "no",
-        tier=Tier.CONDENSED,
-        is_telling=lambda one: one.entry.location.use_tls,
+        tier=TableTier.CONDENSED,
+        is_informative=lambda one: one.entry.location.use_tls,
     ),
     Column(
         title="SCOPE",
         text=lambda one: one.entry.location.scope or "-",
-        exact=lambda one: one.entry.location.scope,
-        tier=Tier.CONDENSED,
-        is_telling=lambda one: bool(one.entry.location.scope),
+        exact_text=lambda one: one.entry.location.scope,
+        tier=TableTier.CONDENSED,
+        is_informative=lambda one: bool(one.entry.location.scope),
     ),
-    Column(title="OWNER", text=lambda one: _owner_text(one.entry), takes_rest=True),
+    Column(title="OWNER", text=lambda one: _format_owner(one.entry), is_flexible=True),
     Column(
         title="LEASE",
-        text=lambda one: _lease_text(one.entry.lease, is_known=one.has_known_lease),
-        tier=Tier.CONDENSED,
-        is_telling=lambda one: one.has_known_lease or one.entry.lease is not None,
+        text=lambda one: _format_lease(one.entry.lease, is_known=one.has_known_lease),
+        tier=TableTier.CONDENSED,
+        is_informative=lambda one: one.has_known_lease or one.entry.lease is not None,
     ),
-    Column(title="KEY", text=lambda one: one.entry.key, tier=Tier.WIDE),
+    Column(title="KEY", text=lambda one: one.entry.key, tier=TableTier.WIDE),
     Column(
         title="HEALTH",
-        text=lambda one: NOTHING if one.health is None else words(one.health.state),
-        exact=lambda one: NOTHING if one.health is None else one.health.state.value,
-        colour=lambda one: None if one.health is None else _COLOURS[one.health.state],
-        is_telling=lambda one: one.health is not None,
+        text=lambda one: NO_VALUE if one.health is None else format_state(one.health.state),
+        exact_text=lambda one: NO_VALUE if one.health is None else one.health.state.value,
+        colour=lambda one: None if one.health is None else _HEALTH_COLOURS[one.health.state],
+        is_informative=lambda one: one.health is not None,
     ),
 )
 
 
-def strangers_text(strangers: tuple[str, ...]) -> str:
+def describe_foreign_keys(foreign_keys: tuple[str, ...]) -> str:
     """Return how many keys are no locations, and one of them as an example."""
-    number = "1 key is no location" if len(strangers) == 1 else f"{len(strangers)} keys are no locations"
-    return f"{number}, e.g. {printable(strangers[0])}"
+    number = "1 key is no location" if len(foreign_keys) == 1 else f"{len(foreign_keys)} keys are no locations"
+    return f"{number}, e.g. {escape_unprintable(foreign_keys[0])}"
 
 
-def _owner_text(entry: RegistryEntry) -> str:
+def _format_owner(entry: RegistryEntry) -> str:
     return entry.owner if entry.record is None else f"{entry.owner}, pid {entry.record.pid}"
 
 
-def _lease_text(lease: LeaseLeft | None, *, is_known: bool) -> str:
+def _format_lease(lease: RemainingLease | None, *, is_known: bool) -> str:
     if lease is None:
         return "none" if is_known else "-"
     left = f"{round(lease.left_s, 1):g}s left"
     return left if lease.ttl_s is None else f"{left} of {lease.ttl_s:g}s"
 
 
-def _document(contents: Contents, healths: Mapping[Location, Health]) -> dict[str, Any]:
+def _build_document(contents: RegistryContents, healths: Mapping[Location, LocationHealth]) -> dict[str, Any]:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "source": contents.source,
         "has_leases": contents.has_leases,
         "registrations": [
             {
-                **_entry_fields(entry),
-                "lease": _lease_fields(entry.lease),
-                **_health_fields(healths.get(entry.location)),
+                **_build_entry_fields(entry),
+                "lease": _build_lease_fields(entry.lease),
+                **_build_health_fields(healths.get(entry.location)),
             }
             for entry in contents.entries
         ],
-        "strangers": list(contents.strangers),
+        "strangers": list(contents.foreign_keys),
     }
 
 
-def _entry_fields(entry: RegistryEntry) -> dict[str, Any]:
+def _build_entry_fields(entry: RegistryEntry) -> dict[str, Any]:
     location = entry.location
     return {
         "key": entry.key,
@@ -294,13 +296,13 @@ def _entry_fields(entry: RegistryEntry) -> dict[str, Any]:
     }
 
 
-def _health_fields(health: Health | None) -> dict[str, str | None]:
+def _build_health_fields(health: LocationHealth | None) -> dict[str, str | None]:
     if health is None:
         return {"health": None, "health_reason": None}
     return {"health": health.state.value, "health_reason": health.reason}
 
 
-def _lease_fields(lease: LeaseLeft | None) -> dict[str, Any] | None:
+def _build_lease_fields(lease: RemainingLease | None) -> dict[str, Any] | None:
     if lease is None:
         return None
     # etcdctl writes leases in this form, too.
@@ -313,22 +315,27 @@ def _lease_fields(lease: LeaseLeft | None) -> dict[str, Any] | None:
 _SIGNS = {ChangeKind.ADDED: "+", ChangeKind.REMOVED: "-", ChangeKind.CHANGED: "~"}
 
 
-def change_text(change: EntryChange, at: datetime) -> str:
+def format_change(change: EntryChange, at: datetime) -> str:
     """Return a change as one line."""
-    sign, owner = _SIGNS[change.kind], printable(change.entry.owner)
-    return f"{at:%H:%M:%S} {sign} {location_text(change.entry.location)} by {owner}"
+    sign, owner = _SIGNS[change.kind], escape_unprintable(change.entry.owner)
+    return f"{at:%H:%M:%S} {sign} {format_location(change.entry.location)} by {owner}"
 
 
-def change_json(change: EntryChange, at: datetime) -> str:
+def format_change_as_json(change: EntryChange, at: datetime) -> str:
     """Return a change as one line of JSON."""
     time = at.isoformat(timespec="milliseconds")
     return json.dumps(
-        {"schemaVersion": SCHEMA_VERSION, "time": time, "change": change.kind.value, **_entry_fields(change.entry)}
+        {
+            "schemaVersion": SCHEMA_VERSION,
+            "time": time,
+            "change": change.kind.value,
+            **_build_entry_fields(change.entry),
+        }
     )
 
 
-def location_text(location: Location) -> str:
+def format_location(location: Location) -> str:
     """Return a location for people: `Worker at 10.0.0.7:5161 (TLS, scope blue)`."""
-    marks = [*(["TLS"] * location.use_tls), *([f"scope {location.scope}"] * bool(location.scope))]
-    text = f"{location.service_name} at {location.address}" + (f" ({', '.join(marks)})" if marks else "")
-    return printable(text)
+    details = [*(["TLS"] * location.use_tls), *([f"scope {location.scope}"] * bool(location.scope))]
+    text = f"{location.service_name} at {location.address}" + (f" ({', '.join(details)})" if details else "")
+    return escape_unprintable(text)

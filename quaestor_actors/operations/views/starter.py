@@ -1,4 +1,4 @@
-"""Draws the first configuration of a new user: what it needs, and comments on what most services need next."""
+"""Renders a new user's first configuration: the needed keys, and comments on what most services add."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.core.placeholders import PORT
+from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 
 BALANCER_PORT = 5150
 FIRST_FIXED_PORT = 5161
 
-_WORDS_OF_YAML = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
+_YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Starter:
+class StarterConfig:
     """A configuration of one program, and of a balancer if it has gRPC services."""
 
     cluster: str
@@ -32,61 +32,64 @@ class Starter:
     balancer_file: str = ""
     """The name of a file that sets up the balancer already; empty: there is none."""
     known_program: str | None = None
-    """The database or queue that the program is; None: it is no well-known one."""
+    """The name of the well-known database or queue that the program is; None for any other program."""
 
     @property
     def has_port(self) -> bool:
-        """Whether the program gets its port."""
-        return any(PORT in text for text in (*self.arguments, *(value for _, value in self.variables)))
+        """Whether the program gets its port in an argument or an environment variable."""
+        return any(PORT_PLACEHOLDER in text for text in (*self.arguments, *(value for _, value in self.variables)))
 
 
-def starter_text(starter: Starter) -> str:
+def render_starter_config(starter: StarterConfig) -> str:
     """Return the text of `quaestor.cluster.config.yml`."""
     lines = [
         "# `quaestor cluster` runs this file, and applies each change to it while it runs. `quaestor check` finds",
         "# errors in it. Commented keys show their defaults, or an example.",
         "",
         "clusterConfig:",
-        f"  name: {_plain(starter.cluster)}",
+        f"  name: {_format_yaml_scalar(starter.cluster)}",
         "",
         "agents:",
-        f"  - agentType: {_plain(starter.agent)}  # its members are {starter.agent}/1, {starter.agent}/2 and so on",
-        f"    executablePath: {_plain(starter.program)}",
-        *_arguments(starter.arguments),
-        *_variables(starter.variables),
-        f"    workingDirectory: {_plain(starter.working_directory)}  # relative to this file",
+        (
+            f"  - agentType: {_format_yaml_scalar(starter.agent)}  "
+            f"# its members are {starter.agent}/1, {starter.agent}/2 and so on"
+        ),
+        f"    executablePath: {_format_yaml_scalar(starter.program)}",
+        *_render_arguments(starter.arguments),
+        *_render_variables(starter.variables),
+        f"    workingDirectory: {_format_yaml_scalar(starter.working_directory)}  # relative to this file",
         f"    processCount: {starter.count}",
-        *_health(starter),
-        *_second_process(starter),
+        *_render_probe_and_ports(starter),
+        *_render_surge_setting(starter),
         "    clusterShutdownAction: Kill  # members stop with the cluster; with None they keep running",
         *([] if starter.variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
         "    # startupWaitSeconds: 8  # a new member must serve within this time",
         "    # drainSeconds: 10  # time for open requests before a member gets its stop signal",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
         "",
-        *_balancer(starter),
+        *_render_balancer(starter),
     ]
     return "\n".join(lines) + "\n"
 
 
-def _arguments(arguments: Sequence[str]) -> list[str]:
+def _render_arguments(arguments: Sequence[str]) -> list[str]:
     if not arguments:
         return []
-    return [f"    commandLineArguments: {_quoted(' '.join(map(_as_word, arguments)))}"]
+    return [f"    commandLineArguments: {_quote_yaml_string(' '.join(map(_quote_argument, arguments)))}"]
 
 
-def _as_word(argument: str) -> str:
-    """Return an argument as the configuration splits it off again, with quotes only where they are needed."""
+def _quote_argument(argument: str) -> str:
+    """Quote an argument, only if needed, so that the configuration reader parses it as one word."""
     # A shell would need quotes around `{Port}` and `*`, too, which have no meaning here.
     return argument if re.fullmatch(r"[^\s'\"\\]+", argument) else shlex.quote(argument)
 
 
-def _variables(variables: Sequence[tuple[str, str]]) -> list[str]:
-    lines = [f"      {_plain(name)}: {_quoted(value)}" for name, value in variables]
+def _render_variables(variables: Sequence[tuple[str, str]]) -> list[str]:
+    lines = [f"      {_format_yaml_scalar(name)}: {_quote_yaml_string(value)}" for name, value in variables]
     return ["    environmentVariables:", *lines] if lines else []
 
 
-def _health(starter: Starter) -> list[str]:
+def _render_probe_and_ports(starter: StarterConfig) -> list[str]:
     """Return the lines on ports, and on how the processes are checked."""
     if not starter.has_port:
         return [
@@ -97,7 +100,7 @@ def _health(starter: Starter) -> list[str]:
     ports = f"{FIRST_FIXED_PORT}-{last}" if starter.count > 1 else f"[{last}]"
     fixed = f"    # ports: {ports}  # one for each member; by default each gets a free one"
     if starter.services:
-        names = ", ".join(map(_plain, starter.services))
+        names = ", ".join(map(_format_yaml_scalar, starter.services))
         return [
             f"    serviceNames: [{names}]  # gRPC services: their health is checked, and clients find them",
             "    # probe: tcp  # if the program does not answer gRPC's health checks",
@@ -110,7 +113,7 @@ def _health(starter: Starter) -> list[str]:
     ]
 
 
-def _second_process(starter: Starter) -> list[str]:
+def _render_surge_setting(starter: StarterConfig) -> list[str]:
     """Return the lines on whether a change may start the new process beside the old one."""
     if starter.known_program is not None:
         key = "neverRunTwice: true" if starter.count == 1 else "maxSurge: 0"
@@ -120,7 +123,7 @@ def _second_process(starter: Starter) -> list[str]:
     return ["    # neverRunTwice: true  # for a database or a queue: the old process stops before the new one starts"]
 
 
-def _balancer(starter: Starter) -> list[str]:
+def _render_balancer(starter: StarterConfig) -> list[str]:
     if not starter.services:
         return ["  # - agentType: LoadBalancer  # tells clients which member of a gRPC service has the least load"]
     agent = "  - agentType: LoadBalancer  # tells clients which member has the least load"
@@ -135,14 +138,14 @@ def _balancer(starter: Starter) -> list[str]:
     ]
 
 
-def _plain(text: str) -> str:
+def _format_yaml_scalar(text: str) -> str:
     """Return a text as YAML, with quotes only where they are needed."""
-    is_plain = re.fullmatch(r"(?:[^\W\d]|[./])[\w./-]*", text) and text.lower() not in _WORDS_OF_YAML
-    return text if is_plain else _quoted(text)
+    is_plain = re.fullmatch(r"(?:[^\W\d]|[./])[\w./-]*", text) and text.lower() not in _YAML_KEYWORDS
+    return text if is_plain else _quote_yaml_string(text)
 
 
-def _quoted(text: str) -> str:
-    """Return a text as YAML in quotes: double ones, whose escapes are those of JSON, unless they need escapes."""
+def _quote_yaml_string(text: str) -> str:
+    """Quote a string for YAML: in double quotes with JSON's escapes, or in single ones to avoid escapes."""
     if text.isprintable() and "'" not in text and any(each in text for each in '"\\'):
         return f"'{text}'"
     return json.dumps(text, ensure_ascii=not text.isprintable())

@@ -1,4 +1,4 @@
-"""The members with their processor time, memory and load, those with a problem first: pure functions."""
+"""Lists the members with their CPU use, memory and load, those with a problem first: pure functions."""
 
 from __future__ import annotations
 
@@ -7,32 +7,32 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
-from quaestor_actors.actors.messages.view import MemberView, loads_of_members
-from quaestor_actors.adapters.members.session_usage import Usage
-from quaestor_actors.operations.views.folding import cause
-from quaestor_actors.operations.views.listing import Column, ShownList, Tier, document_of
+from quaestor_actors.actors.messages.view import MemberView, map_loads_to_members
+from quaestor_actors.adapters.members.session_usage import SessionUsage
+from quaestor_actors.operations.views.folding import extract_cause
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableTier, resolve_document
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
-    counted_state,
-    errors_column,
-    has_failed_lately,
-    member_since_column,
-    member_state_column,
-    members_in_order,
-    members_of_hosts,
-    status_listing,
+    build_errors_column,
+    build_member_since_column,
+    build_member_state_column,
+    build_status_listing,
+    choose_summary_state,
+    has_failed_recently,
+    list_host_members,
+    sort_members,
 )
-from quaestor_actors.operations.views.text import NOTHING, number
+from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number
 
-_WORST_FIRST = (
+_STATES_WORST_FIRST = (
     *("failed", "unknown", "backing_off", "degraded", "ejected", "starting", "pending", "draining", "stopping"),
     *("drained", "stopped", "paused", "serving", "running", "idle", "done"),
 )
 _UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
-_FEW = 10
-"""Sizes below this many of a unit have a decimal."""
-_CPU_STEP = 10.0
-"""Smaller differences in CPU% change at each look, and would make the idle members swap their places."""
+_DECIMAL_BELOW = 10
+"""The number of units below which a size is shown with a decimal place."""
+_CPU_SORT_STEP = 10.0
+"""The step to which CPU% is rounded for sorting, so that idle members do not swap places at each poll."""
 
 
 class SortBy(StrEnum):
@@ -51,21 +51,21 @@ class MachineLoad:
     """The load of this machine."""
 
     load_average: float
-    """Of the last minute: how many processes run or wait for a processor."""
+    """The number of processes that run or wait for a CPU, averaged over the last minute."""
     processors: int
     memory_percent: float | None
-    """Used share, 0..100; None: the kernel does not report it."""
+    """The share of memory in use, from 0 to 100; None if the kernel does not report it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measured:
-    """Measurements beside the status."""
+class TopMeasurements:
+    """The CPU and memory measurements that `quaestor top` adds to the status."""
 
-    usages: Mapping[int, Usage]
-    """Of the members on this host, by pid."""
+    usages: Mapping[int, SessionUsage]
+    """The CPU and memory use of the members on this host, by pid."""
     machine: MachineLoad
-    trouble: tuple[str, ...] = ()
-    """Failed measurements, for people."""
+    errors: tuple[str, ...] = ()
+    """The error messages of measurements that failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,31 +74,33 @@ class TopRow:
 
     member: MemberView
     host: str
-    """Empty if the cluster has a single host."""
+    """The name of the member's host; empty if the cluster has a single host."""
     state: str
     since: float
     reason: str
     cpu_percent: float | None
     memory_bytes: int | None
     load: float | None
-    has_failed_lately: bool
+    has_failed_recently: bool
 
 
-def top_listing(status: ClusterStatus, measured: Measured, order: SortBy = SortBy.WRONG) -> ShownList[TopRow]:
+def build_top_listing(
+    status: ClusterStatus, measurements: TopMeasurements, order: SortBy = SortBy.WRONG
+) -> OutputListing[TopRow]:
     """Return the summary of the status, the load of this machine, and the members in an order."""
-    summary = status_listing(status)
-    rows = _rows(status, measured)
-    return ShownList(
-        columns=_columns(status.now),
-        rows=sorted(rows, key=_KEYS[order]),
-        document=lambda: _document(document_of(summary), rows, measured),
-        head=(*summary.head, _machine_line(measured.machine, rows), *measured.trouble),
+    summary = build_status_listing(status)
+    rows = _build_rows(status, measurements)
+    return OutputListing(
+        columns=_build_columns(status.now),
+        rows=sorted(rows, key=_SORT_KEYS[order]),
+        document=lambda: _build_document(resolve_document(summary), rows, measurements),
+        header_lines=(*summary.header_lines, _format_machine_line(measurements.machine, rows), *measurements.errors),
     )
 
 
-def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
+def _build_rows(status: ClusterStatus, measurements: TopMeasurements) -> list[TopRow]:
     trees = {host.name: host.tree for host in status.hosts if host.tree is not None} or {"": status.tree}
-    loads = {host: loads_of_members(tree.members, status.loads.get(host, ())) for host, tree in trees.items()}
+    loads = {host: map_loads_to_members(tree.members, status.loads.get(host, ())) for host, tree in trees.items()}
     if status.hosts:
         return [
             TopRow(
@@ -107,11 +109,11 @@ def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
                 state=one.state,
                 since=one.since,
                 reason=one.reason,
-                **_usage(one.member, measured.usages if one.host.name == status.own_host else {}),
+                **_build_usage_fields(one.member, measurements.usages if one.host.name == status.own_host else {}),
                 load=loads[one.host.name].get(one.member.member),
-                has_failed_lately=has_failed_lately(one.member, status.now),
+                has_failed_recently=has_failed_recently(one.member, status.now),
             )
-            for one in members_of_hosts(status.hosts)
+            for one in list_host_members(status.hosts)
         ]
     return [
         TopRow(
@@ -120,15 +122,15 @@ def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
             state=member.state,
             since=member.since,
             reason=member.ejection or member.reason,
-            **_usage(member, measured.usages),
+            **_build_usage_fields(member, measurements.usages),
             load=loads[""].get(member.member),
-            has_failed_lately=has_failed_lately(member, status.now),
+            has_failed_recently=has_failed_recently(member, status.now),
         )
-        for member in members_in_order(status.tree)
+        for member in sort_members(status.tree)
     ]
 
 
-def _usage(member: MemberView, usages: Mapping[int, Usage]) -> dict[str, Any]:
+def _build_usage_fields(member: MemberView, usages: Mapping[int, SessionUsage]) -> dict[str, Any]:
     usage = None if member.pid is None else usages.get(member.pid)
     return {
         "cpu_percent": None if usage is None else usage.cpu_percent,
@@ -136,14 +138,14 @@ def _usage(member: MemberView, usages: Mapping[int, Usage]) -> dict[str, Any]:
     }
 
 
-def _worst_first(row: TopRow) -> tuple[int, bool, float]:
-    state = counted_state(row.member) if row.state == row.member.state else row.state
-    place = _WORST_FIRST.index(state) if state in _WORST_FIRST else 0
-    return place, not row.has_failed_lately, -round((row.cpu_percent or 0.0) / _CPU_STEP)
+def _rank_worst_first(row: TopRow) -> tuple[int, bool, float]:
+    state = choose_summary_state(row.member) if row.state == row.member.state else row.state
+    place = _STATES_WORST_FIRST.index(state) if state in _STATES_WORST_FIRST else 0
+    return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_SORT_STEP)
 
 
-_KEYS: Mapping[SortBy, Callable[[TopRow], Any]] = {
-    SortBy.WRONG: _worst_first,
+_SORT_KEYS: Mapping[SortBy, Callable[[TopRow], Any]] = {
+    SortBy.WRONG: _rank_worst_first,
     SortBy.CPU: lambda row: -(row.cpu_percent or 0.0),
     SortBy.MEMORY: lambda row: -(row.memory_bytes or 0),
     SortBy.LOAD: lambda row: -(row.load or 0.0),
@@ -152,60 +154,62 @@ _KEYS: Mapping[SortBy, Callable[[TopRow], Any]] = {
 }
 
 
-def _columns(now: float) -> tuple[Column[TopRow], ...]:
+def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
     return (
         Column(title="MEMBER", text=lambda row: row.member.member),
-        Column(title="HOST", text=lambda row: row.host or NOTHING, is_telling=lambda row: bool(row.host)),
-        member_state_column(lambda row: (row.member, row.state), now),
-        member_since_column(lambda row: (row.member, row.since), now, tier=Tier.CONDENSED),
-        Column(title="CPU%", text=lambda row: decimal(row.cpu_percent, digits=1)),
+        Column(title="HOST", text=lambda row: row.host or NO_VALUE, is_informative=lambda row: bool(row.host)),
+        build_member_state_column(lambda row: (row.member, row.state), now),
+        build_member_since_column(lambda row: (row.member, row.since), now, tier=TableTier.CONDENSED),
+        Column(title="CPU%", text=lambda row: format_decimal(row.cpu_percent, digits=1)),
         Column(
             title="MEM",
-            text=lambda row: _size(row.memory_bytes),
-            exact=lambda row: number(row.memory_bytes),
-            tier=Tier.SMALL,
+            text=lambda row: _format_size(row.memory_bytes),
+            exact_text=lambda row: format_optional_number(row.memory_bytes),
+            tier=TableTier.SMALL,
         ),
-        Column(title="LOAD", text=lambda row: decimal(row.load), tier=Tier.CONDENSED),
-        errors_column(lambda row: row.member.error_rate),
-        Column(title="PID", text=lambda row: number(row.member.pid), tier=Tier.FULL),
-        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), tier=Tier.FULL),
-        Column(title="WHY", text=lambda row: row.reason, takes_rest=True, beginning=lambda row: cause(row.reason)),
+        Column(title="LOAD", text=lambda row: format_decimal(row.load), tier=TableTier.CONDENSED),
+        build_errors_column(lambda row: row.member.error_rate),
+        Column(title="PID", text=lambda row: format_optional_number(row.member.pid), tier=TableTier.FULL),
+        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), tier=TableTier.FULL),
+        Column(
+            title="WHY", text=lambda row: row.reason, is_flexible=True, key_prefix=lambda row: extract_cause(row.reason)
+        ),
     )
 
 
-def decimal(value: float | None, *, digits: int = 2) -> str:
-    """Return a measurement that may be missing."""
-    return NOTHING if value is None else f"{value:.{digits}f}"
+def format_decimal(value: float | None, *, digits: int = 2) -> str:
+    """Format a measurement, or return the placeholder if it is None."""
+    return NO_VALUE if value is None else f"{value:.{digits}f}"
 
 
-def _size(count: int | None) -> str:
-    """Return a number of bytes in three or four letters, like top(1): `9.5M`, `120M`."""
+def _format_size(count: int | None) -> str:
+    """Return a number of bytes in three or four characters, like top(1): `9.5M`, `120M`."""
     if count is None:
-        return NOTHING
+        return NO_VALUE
     for unit, least in _UNITS:
         if count >= least:
-            return f"{count / least:.{1 if count < _FEW * least else 0}f}{unit}"
+            return f"{count / least:.{1 if count < _DECIMAL_BELOW * least else 0}f}{unit}"
     return str(count)
 
 
-def _machine_line(machine: MachineLoad, rows: list[TopRow]) -> str:
+def _format_machine_line(machine: MachineLoad, rows: list[TopRow]) -> str:
     memory = "" if machine.memory_percent is None else f", memory {machine.memory_percent:.0f}%"
-    processors = f"{machine.processors} CPU{'s' if machine.processors > 1 else ''}"
+    cpus = f"{machine.processors} CPU{'s' if machine.processors > 1 else ''}"
     cpu = [row.cpu_percent for row in rows if row.cpu_percent is not None]
     members_cpu = f"CPU {sum(cpu):.1f}%, " if cpu else ""
-    members_memory = _size(sum(row.memory_bytes for row in rows if row.memory_bytes is not None))
+    members_memory = _format_size(sum(row.memory_bytes for row in rows if row.memory_bytes is not None))
     here = "this host" if any(row.host for row in rows) else "this machine"
-    return f"{here}: load {machine.load_average:.2f} on {processors}{memory}; members: {members_cpu}{members_memory}"
+    return f"{here}: load {machine.load_average:.2f} on {cpus}{memory}; members: {members_cpu}{members_memory}"
 
 
-def _document(status: Mapping[str, Any], rows: list[TopRow], measured: Measured) -> dict[str, Any]:
+def _build_document(status: Mapping[str, Any], rows: list[TopRow], measurements: TopMeasurements) -> dict[str, Any]:
     # The document of the status has the same members in the same order.
     members = [
-        {**member, "cpu_percent": _rounded(row.cpu_percent), "memory_bytes": row.memory_bytes, "load": row.load}
+        {**member, "cpu_percent": _limit_precision(row.cpu_percent), "memory_bytes": row.memory_bytes, "load": row.load}
         for member, row in zip(status["members"], rows, strict=True)
     ]
-    return {**status, "members": members, "machine": asdict(measured.machine)}
+    return {**status, "members": members, "machine": asdict(measurements.machine)}
 
 
-def _rounded(value: float | None) -> float | None:
+def _limit_precision(value: float | None) -> float | None:
     return None if value is None else round(value, 1)

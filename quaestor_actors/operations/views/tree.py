@@ -9,23 +9,23 @@ from functools import partial
 from quaestor_actors.actors.messages.view import UNKNOWN, ActorView, HostView, MemberView, TreeView
 from quaestor_actors.operations.views.listing import (
     Column,
-    Piece,
-    ShownList,
-    Tier,
-    colour_of_state,
-    since_column,
-    state_column,
+    OutputListing,
+    TableTier,
+    TextSpan,
+    build_since_column,
+    build_state_column,
+    choose_state_colour,
 )
-from quaestor_actors.operations.views.status import ClusterStatus, cluster_document, members_in_order
-from quaestor_actors.operations.views.text import NOTHING, age, number, words
+from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, sort_members
+from quaestor_actors.operations.views.text import NO_VALUE, format_duration, format_optional_number, format_state
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Node:
+class TreeNode:
     """One node of the tree: a host, or a process on it."""
 
-    joints: str = ""
-    """The lines that connect the node with its parent in the drawing."""
+    connectors: str = ""
+    """The box-drawing characters that connect the node to its parent."""
     kind: str
     name: str
     parent: str = ""
@@ -39,34 +39,36 @@ class Node:
     """The host of the node, if the cluster has several."""
 
 
-def tree_listing(status: ClusterStatus) -> ShownList[Node]:
+def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
     """Return the tree: the launcher, actors below their parents, and members below their agents.
 
     Each of several hosts has a tree of its own.
     """
-    nodes = list(_trees_of_hosts(status) if status.hosts else (_launcher(status), *_actors(status.tree)))
-    return ShownList(
-        columns=_columns(status.now, has_hosts=bool(status.hosts)),
+    nodes = list(
+        _iter_host_trees(status) if status.hosts else (_build_launcher_node(status), *_iter_actor_nodes(status.tree))
+    )
+    return OutputListing(
+        columns=_build_columns(status.now, has_hosts=bool(status.hosts)),
         rows=nodes,
-        document=partial(cluster_document, status),
-        drawing=tuple(_drawn(node, status.now) for node in nodes),
+        document=partial(build_cluster_document, status),
+        custom_lines=tuple(_format_node(node, status.now) for node in nodes),
     )
 
 
-def _trees_of_hosts(status: ClusterStatus) -> Iterator[Node]:
+def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
     for host in status.hosts:
-        yield _host(host, status.now)
+        yield _build_host_node(host, status.now)
         if host.tree is None:
             continue
         if host.name == status.own_host:
-            yield replace(_launcher(status), host=host.name)
-        for node in _actors(host.tree):
+            yield replace(_build_launcher_node(status), host=host.name)
+        for node in _iter_actor_nodes(host.tree):
             yield replace(node, host=host.name, state=node.state if host.is_current else UNKNOWN)
 
 
-def _host(host: HostView, now: float) -> Node:
-    last = "" if host.is_current or host.tree_at is None else f"as of {age(now - host.tree_at)} ago"
-    return Node(
+def _build_host_node(host: HostView, now: float) -> TreeNode:
+    last = "" if host.is_current or host.tree_at is None else f"as of {format_duration(now - host.tree_at)} ago"
+    return TreeNode(
         kind="host",
         name=host.name,
         state=host.state,
@@ -76,32 +78,32 @@ def _host(host: HostView, now: float) -> Node:
     )
 
 
-def _launcher(status: ClusterStatus) -> Node:
+def _build_launcher_node(status: ClusterStatus) -> TreeNode:
     state = "killed" if status.launcher_pid is None else "running"
-    return Node(kind="launcher", name="launcher", state=state, pid=status.launcher_pid)
+    return TreeNode(kind="launcher", name="launcher", state=state, pid=status.launcher_pid)
 
 
-def _actors(tree: TreeView) -> Iterator[Node]:
+def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
     for root in (actor for actor in tree.actors if actor.parent is None):
-        yield from _branch(tree, root, "", is_last=True)
+        yield from _iter_branch_nodes(tree, root, "", is_last=True)
 
 
-def _branch(tree: TreeView, actor: ActorView, indent: str, *, is_last: bool) -> Iterator[Node]:
+def _iter_branch_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
     joint, below = ("└─ ", "   ") if is_last else ("├─ ", "│  ")
-    yield _actor(actor, indent + joint)
+    yield _build_actor_node(actor, indent + joint)
     actors = [child for child in tree.actors if child.parent == actor.name]
     agent = actor.name.removeprefix("agent/") if actor.name.startswith("agent/") else None
-    members = [member for member in members_in_order(tree) if member.member.rpartition("/")[0] == agent]
+    members = [member for member in sort_members(tree) if member.member.rpartition("/")[0] == agent]
     count = len(actors) + len(members)
     for position, child in enumerate(actors, start=1):
-        yield from _branch(tree, child, indent + below, is_last=position == count)
+        yield from _iter_branch_nodes(tree, child, indent + below, is_last=position == count)
     for position, member in enumerate(members, start=len(actors) + 1):
-        yield _member(member, indent + below + ("└─ " if position == count else "├─ "), actor.name)
+        yield _build_member_node(member, indent + below + ("└─ " if position == count else "├─ "), actor.name)
 
 
-def _actor(actor: ActorView, joints: str) -> Node:
-    return Node(
-        joints=joints,
+def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
+    return TreeNode(
+        connectors=connectors,
         kind="actor",
         name=actor.name,
         parent=actor.parent or "launcher",
@@ -113,14 +115,14 @@ def _actor(actor: ActorView, joints: str) -> Node:
     )
 
 
-def _member(member: MemberView, joints: str, parent: str) -> Node:
-    return Node(
-        joints=joints,
+def _build_member_node(member: MemberView, connectors: str, parent: str) -> TreeNode:
+    return TreeNode(
+        connectors=connectors,
         kind="member",
         name=member.member,
         parent=parent,
-        state=member.shown_state,
-        since=member.shown_since,
+        state=member.display_state,
+        since=member.display_since,
         pid=member.pid,
         port=member.port,
         restarts=member.restarts,
@@ -128,16 +130,20 @@ def _member(member: MemberView, joints: str, parent: str) -> Node:
     )
 
 
-def _drawn(node: Node, now: float) -> tuple[Piece, ...]:
-    colour = colour_of_state(node.state)
+def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
+    colour = choose_state_colour(node.state)
     pid = "" if node.pid is None else f"pid {node.pid}"
     if node.since is None:
         return ("launcher  ", None), (pid or "was killed", None)
     if node.kind == "host":
         why = f": {node.reason}" if node.reason else ""
-        return (f"{node.name}  ", None), (words(node.state), colour), (f" {age(now - node.since)}{why}", None)
+        return (
+            (f"{node.name}  ", None),
+            (format_state(node.state), colour),
+            (f" {format_duration(now - node.since)}{why}", None),
+        )
     details = [
-        f" {age(now - node.since)}",
+        f" {format_duration(now - node.since)}",
         pid,
         "" if node.port is None else f"port {node.port}",
         # `quaestor status` shows the restarts of members.
@@ -145,23 +151,23 @@ def _drawn(node: Node, now: float) -> tuple[Piece, ...]:
     ]
     end = " (process)" if node.kind == "member" else ""
     return (
-        (f"{node.joints}{node.name}  ", None),
-        (words(node.state), colour),
+        (f"{node.connectors}{node.name}  ", None),
+        (format_state(node.state), colour),
         (", ".join(filter(None, details)) + end, None),
     )
 
 
-def _columns(now: float, *, has_hosts: bool) -> tuple[Column[Node], ...]:
-    host: list[Column[Node]] = [Column(title="HOST", text=lambda one: one.host)] if has_hosts else []
+def _build_columns(now: float, *, has_hosts: bool) -> tuple[Column[TreeNode], ...]:
+    host: list[Column[TreeNode]] = [Column(title="HOST", text=lambda one: one.host)] if has_hosts else []
     return (
-        Column(title="NAME", text=lambda one: one.joints + one.name, exact=lambda one: one.name),
+        Column(title="NAME", text=lambda one: one.connectors + one.name, exact_text=lambda one: one.name),
         *host,
         Column(title="KIND", text=lambda one: one.kind),
-        Column(title="PARENT", text=lambda one: one.parent or NOTHING, tier=Tier.WIDE),
-        state_column(lambda one: one.state),
-        since_column(lambda one: one.since, now, tier=Tier.MINI),
-        Column(title="PID", text=lambda one: number(one.pid)),
-        Column(title="PORT", text=lambda one: number(one.port)),
-        Column(title="RESTARTS", text=lambda one: number(one.restarts)),
-        Column(title="WHY", text=lambda one: one.reason, takes_rest=True),
+        Column(title="PARENT", text=lambda one: one.parent or NO_VALUE, tier=TableTier.WIDE),
+        build_state_column(lambda one: one.state),
+        build_since_column(lambda one: one.since, now, tier=TableTier.MINI),
+        Column(title="PID", text=lambda one: format_optional_number(one.pid)),
+        Column(title="PORT", text=lambda one: format_optional_number(one.port)),
+        Column(title="RESTARTS", text=lambda one: format_optional_number(one.restarts)),
+        Column(title="WHY", text=lambda one: one.reason, is_flexible=True),
     )

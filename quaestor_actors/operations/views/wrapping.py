@@ -1,41 +1,41 @@
-"""Lines with colours: long ones as several rows of a terminal. Pure functions."""
+"""Wraps long lines with colour codes into several rows of a terminal. Pure functions."""
 
 from __future__ import annotations
 
 import re
 
-from quaestor_actors.operations.views.text import beginning, width_of
+from quaestor_actors.operations.views.text import clip_to_width, measure_width
 
-_COLOUR = re.compile(r"(\x1b\[[0-9;]*m)")
+_COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
 _RESETS = frozenset({"\x1b[m", "\x1b[0m"})
 
 
-def wrapped(line: str, width: int) -> list[str]:
-    """Return the rows of a line, each at most `width` cells wide. Colours go on in the next row.
+def wrap_coloured_line(line: str, width: int) -> list[str]:
+    """Return the rows of a line, each at most `width` cells wide. Colours continue in the next row.
 
     Args:
         line: printable, but for colours.
-        width: at least 2, as some letters take two cells.
+        width: at least 2, as some characters take two cells.
     """
     if len(line) <= width and line.isascii():
         return [line]
     rows, row, left, colours = [], "", width, ""
-    # Text and colours take turns.
-    for number, piece in enumerate(_COLOUR.split(line)):
+    # Text and colour codes alternate.
+    for number, piece in enumerate(_COLOUR_PATTERN.split(line)):
         if number % 2:
             colours = "" if piece in _RESETS else colours + piece
             row += piece
             continue
         text = piece
         while text:
-            part = beginning(text, left)
-            row, text, left = row + part, text[len(part) :], left - width_of(part)
+            part = clip_to_width(text, left)
+            row, text, left = row + part, text[len(part) :], left - measure_width(part)
             if text:
                 rows.append(f"{row}\x1b[0m" if colours else row)
                 row, left = colours, width
     return [*rows, row]
 
 
-def uncoloured(line: str) -> str:
+def strip_colours(line: str) -> str:
     """Return a line without its colours."""
-    return _COLOUR.sub("", line)
+    return _COLOUR_PATTERN.sub("", line)

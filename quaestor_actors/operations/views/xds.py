@@ -7,12 +7,19 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from quaestor_actors.actors.messages.view import RejectionView, XdsClientView
-from quaestor_actors.operations.advice import quaestor
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, ShownList, Tier, since_column
-from quaestor_actors.operations.views.text import NOTHING, moment
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.views.listing import (
+    SCHEMA_VERSION,
+    Colour,
+    Column,
+    OutputListing,
+    TableTier,
+    build_since_column,
+)
+from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
 
-_COLOURS = {"current": Colour.GREEN, "behind": Colour.YELLOW, "rejects": Colour.RED}
-_MOST_NAMED = 3
+_STATE_COLOURS = {"current": Colour.GREEN, "behind": Colour.YELLOW, "rejects": Colour.RED}
+_MAX_NAMES = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,7 +27,7 @@ class XdsClientRow:
     """A client, and the host whose balancer it uses."""
 
     host: str
-    """Empty if the cluster has a single host."""
+    """The name of the balancer's host; empty if the cluster has a single host."""
     client: XdsClientView
 
     @property
@@ -33,43 +40,44 @@ class XdsClientRow:
     @property
     def user_agent(self) -> str:
         """The name and the version of the client's library."""
-        return f"{self.client.user_agent} {self.client.user_agent_version}".strip() or NOTHING
+        return f"{self.client.user_agent} {self.client.user_agent_version}".strip() or NO_VALUE
 
     @property
-    def why(self) -> str:
-        """Why the client rejects something, and which services have no locations; often empty."""
+    def reason(self) -> str:
+        """The client's rejections, and its services without locations, for people; often empty."""
         unserved = self.client.unserved
-        missing = (f"no location of {named(unserved)}",) if unserved else ()
-        return "; ".join((*map(rejection_text, self.client.rejections), *missing))
+        missing = (f"no location of {summarise_names(unserved)}",) if unserved else ()
+        return "; ".join((*map(describe_rejection, self.client.rejections), *missing))
 
 
-def rejection_text(rejection: RejectionView) -> str:
+def describe_rejection(rejection: RejectionView) -> str:
     """Return what a client rejects, and the reason."""
     return f"the {rejection.kind} {rejection.resource or '(not named)'}: {rejection.reason}"
 
 
-def named(services: Sequence[str]) -> str:
-    """Return the first services, and how many more there are."""
-    rest = len(services) - _MOST_NAMED
-    shown = ", ".join(services[:_MOST_NAMED])
-    return f"{shown} and {rest} more" if rest > 0 else shown
+def summarise_names(services: Sequence[str]) -> str:
+    """Join the first few names, and say how many more there are."""
+    rest = len(services) - _MAX_NAMES
+    first_names = ", ".join(services[:_MAX_NAMES])
+    return f"{first_names} and {rest} more" if rest > 0 else first_names
 
 
-def rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
+def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
     """Return what clients reject, and why, as facts with a label in front of the first one."""
     facts = [
-        f"{row.client.address} (node {row.client.node_id or NOTHING}, {row.user_agent}) rejects {rejection_text(each)}"
+        f"{row.client.address} (node {row.client.node_id or NO_VALUE}, "
+        f"{row.user_agent}) rejects {describe_rejection(each)}"
         for row in rows
         for each in row.client.rejections
     ]
-    if len(facts) > _MOST_NAMED:
-        facts = [*facts[:_MOST_NAMED], f"and {len(facts) - _MOST_NAMED} more: {quaestor('xds')}"]
+    if len(facts) > _MAX_NAMES:
+        facts = [*facts[:_MAX_NAMES], f"and {len(facts) - _MAX_NAMES} more: {format_advised_command('xds')}"]
     return [("" if number else "clients", text) for number, text in enumerate(facts)]
 
 
-def clients_listing(
-    rows: Sequence[XdsClientRow], *, cluster: str, addresses: Iterable[str], now: float, notes: tuple[str, ...] = ()
-) -> ShownList[XdsClientRow]:
+def build_clients_listing(
+    rows: Sequence[XdsClientRow], *, cluster: str, addresses: Iterable[str], now: float, remarks: tuple[str, ...] = ()
+) -> OutputListing[XdsClientRow]:
     """Return the clients as a list.
 
     Args:
@@ -77,40 +85,40 @@ def clients_listing(
         cluster: its name.
         addresses: on which the balancers serve xDS.
         now: seconds since the epoch.
-        notes: remarks beside the list.
+        remarks: remarks beside the list.
     """
-    return ShownList(
-        columns=_columns(now),
+    return OutputListing(
+        columns=_build_columns(now),
         rows=rows,
         document={
             "schemaVersion": SCHEMA_VERSION,
             "cluster": cluster,
             "addresses": list(addresses),
-            "clients": [client_document(row, now) for row in rows],
+            "clients": [build_client_document(row, now) for row in rows],
         },
-        notes=notes,
+        remarks=remarks,
     )
 
 
-def _columns(now: float) -> tuple[Column[XdsClientRow], ...]:
+def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
     return (
         Column(title="CLIENT", text=lambda one: one.client.address),
-        Column(title="HOST", text=lambda one: one.host or NOTHING, is_telling=lambda one: bool(one.host)),
-        Column(title="NODE", text=lambda one: one.client.node_id or NOTHING, tier=Tier.CONDENSED),
-        Column(title="LIBRARY", text=lambda one: one.user_agent, tier=Tier.FULL),
+        Column(title="HOST", text=lambda one: one.host or NO_VALUE, is_informative=lambda one: bool(one.host)),
+        Column(title="NODE", text=lambda one: one.client.node_id or NO_VALUE, tier=TableTier.CONDENSED),
+        Column(title="LIBRARY", text=lambda one: one.user_agent, tier=TableTier.FULL),
         Column(
             title="SERVICES",
-            text=lambda one: named(one.client.services) or NOTHING,
-            exact=lambda one: ",".join(one.client.services),
-            tier=Tier.SMALL,
+            text=lambda one: summarise_names(one.client.services) or NO_VALUE,
+            exact_text=lambda one: ",".join(one.client.services),
+            tier=TableTier.SMALL,
         ),
-        Column(title="STATE", text=lambda one: one.state, colour=lambda one: _COLOURS[one.state]),
-        since_column(lambda one: now - one.client.connected_s, now, tier=Tier.CONDENSED),
-        Column(title="WHY", text=lambda one: one.why, takes_rest=True, beginning=lambda one: one.why),
+        Column(title="STATE", text=lambda one: one.state, colour=lambda one: _STATE_COLOURS[one.state]),
+        build_since_column(lambda one: now - one.client.connected_s, now, tier=TableTier.CONDENSED),
+        Column(title="WHY", text=lambda one: one.reason, is_flexible=True, key_prefix=lambda one: one.reason),
     )
 
 
-def client_document(row: XdsClientRow, now: float) -> dict[str, Any]:
+def build_client_document(row: XdsClientRow, now: float) -> dict[str, Any]:
     """Return a client as plain data."""
     client = row.client
     return {
@@ -121,7 +129,7 @@ def client_document(row: XdsClientRow, now: float) -> dict[str, Any]:
         "node_cluster": client.cluster,
         "user_agent": client.user_agent,
         "user_agent_version": client.user_agent_version,
-        "since": moment(now - client.connected_s),
+        "since": format_timestamp(now - client.connected_s),
         "for_s": round(client.connected_s, 1),
         "services": list(client.services),
         "services_without_location": list(client.unserved),

@@ -8,34 +8,34 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.actors.messages.view import UNKNOWN
-from quaestor_actors.core.hosts.selector import on_host
-from quaestor_actors.core.job.record import Outcome
-from quaestor_actors.core.job.words import summary
-from quaestor_actors.operations.views.next_step import what_next
-from quaestor_actors.operations.views.status import counted_state, members_in_order
-from quaestor_actors.operations.views.text import printable, words
+from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.job.formatting import summarize_run
+from quaestor_actors.core.job.record import JobRunOutcome
+from quaestor_actors.operations.views.next_step import describe_next_step
+from quaestor_actors.operations.views.status import choose_summary_state, sort_members
+from quaestor_actors.operations.views.text import escape_unprintable, format_state
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, JobView, MemberView, TreeView
-    from quaestor_actors.core.changes.plan import Action, Plan
+    from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
     from quaestor_actors.core.spec import ClusterSpec
 
 
 class WantedState(StrEnum):
-    """What a command makes of a member."""
+    """The state to which a command wants to bring a member."""
 
     SERVING = "serving"
     STOPPED = "stopped"
     RESTARTED = "restarted"
-    """It serves, or is drained, with a new process."""
+    """The member is serving, or is drained, with a new process."""
     DRAINED = "drained"
-    """It gets no requests, and as far as is known it has none."""
+    """The member gets no new requests, and has no open ones as far as is known."""
     REPLACED = "replaced"
-    """It runs as configured, with a new process if necessary."""
+    """The member runs as configured, with a new process if necessary."""
     GONE = "gone"
-    """It is no longer configured, and has ended."""
+    """The member is no longer configured, and has ended."""
     RAN = "ran"
-    """It is a job, and a run that an operator has asked for has succeeded."""
+    """The member is a job, and the run that an operator has requested has succeeded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,40 +45,40 @@ class Goal:
     member: str
     outcome: WantedState
     host: str = ""
-    """Its host among several; empty: this one."""
-    state: str | None = None
+    """The name of the member's host among several; empty for this host."""
+    state_before: str | None = None
     """The state of the member before the command; None: there was no such member."""
     incarnation: int = 0
-    rolling_before: int | None = None
-    """For a rolling restart: how many rolling restarts the agent had had before."""
-    is_settled: bool = False
-    """The change has its verdict. Only the current state counts, as a member may have had the right process."""
-    last_run: int = 0
-    """Of a job: the number of its last run before the command."""
+    rolling_restarts_before: int | None = None
+    """For a rolling restart: the number of rolling restarts that the agent had before the command."""
+    has_verdict: bool = False
+    """Whether the change has its verdict. Then only the current state counts: the process may be the old one."""
+    last_run_number: int = 0
+    """For a job: the number of its last run before the command."""
 
     @property
     def name(self) -> str:
         """The name of the member as an operator writes it."""
-        return on_host(self.member, self.host)
+        return qualify_with_host(self.member, self.host)
 
 
 class GoalProgress(StrEnum):
-    """Whether a goal has been reached."""
+    """The progress of a goal: reached, still open, or failed."""
 
     REACHED = "reached"
     OPEN = "open"
     FAILED = "failed"
-    """The cluster will not reach it by itself."""
+    """The cluster will not reach the goal by itself."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GoalState:
-    """Whether one goal has been reached, and why."""
+    """The progress of one goal, with the member's current state and its reason."""
 
     goal: Goal
     progress: GoalProgress
     state: str
-    """The present state of the member."""
+    """The current state of the member."""
     reason: str = ""
 
 
@@ -90,15 +90,15 @@ class Blocker:
     state: str
     reason: str
     next_step: str = ""
-    """What the cluster does next about it."""
+    """The cluster's next step for this member or host, for people."""
 
 
-UP = frozenset({"serving", "drained"})
-AT_REST = frozenset({"stopped", "failed"})
-_ENDING = frozenset({"draining", "stopping"})
+UP_STATES = frozenset({"serving", "drained"})
+STOPPED_STATES = frozenset({"stopped", "failed"})
+_STOPPING_STATES = frozenset({"draining", "stopping"})
 
 
-def goals_for(
+def build_goals(
     tree: TreeView, members: Iterable[str], outcome: WantedState, *, host: str = "", is_rolling: bool = False
 ) -> tuple[Goal, ...]:
     """Return a goal for each of these members.
@@ -114,15 +114,15 @@ def goals_for(
     rolling = {agent.agent: agent.rolling_restarts for agent in tree.agents} if is_rolling else {}
     found = []
     for name in members:
-        goal = Goal(member=name, outcome=outcome, host=host, rolling_before=rolling.get(_agent_of(name)))
+        goal = Goal(member=name, outcome=outcome, host=host, rolling_restarts_before=rolling.get(_get_agent_name(name)))
         if (member := known.get(name)) is not None:
             last_run = member.job.runs[-1].number if member.job is not None and member.job.runs else 0
-            goal = replace(goal, state=member.state, incarnation=member.incarnation, last_run=last_run)
+            goal = replace(goal, state_before=member.state, incarnation=member.incarnation, last_run_number=last_run)
         found.append(goal)
     return tuple(found)
 
 
-def goals_of_plan(plan: Plan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[Goal, ...]:
+def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[Goal, ...]:
     """Return a goal for each member that a plan touches, and for those that the agents are still replacing.
 
     Args:
@@ -135,35 +135,35 @@ def goals_of_plan(plan: Plan, spec: ClusterSpec, tree: TreeView, *, host: str = 
         name: WantedState.REPLACED for agent in tree.agents for name in agent.to_replace
     }
     for action in plan.actions:
-        outcomes.update(_outcomes_of_action(action, spec, tree))
+        outcomes.update(_derive_wanted_states(action, spec, tree))
     # A member that was stopped by hand is not replaced. The root of an earlier version plans that all the same.
     stopped = {member.member for member in tree.members if member.state == "stopped" and not member.completed}
     return tuple(
         goal
         for name, outcome in outcomes.items()
-        for goal in goals_for(tree, [name], outcome, host=host)
+        for goal in build_goals(tree, [name], outcome, host=host)
         if outcome is not WantedState.RESTARTED or name not in stopped
     )
 
 
-def _outcomes_of_action(action: Action, spec: ClusterSpec, tree: TreeView) -> dict[str, WantedState]:
-    by_verb = {"start": WantedState.REPLACED, "replace": WantedState.RESTARTED, "stop": WantedState.GONE}
-    outcome = by_verb.get(action.verb)
+def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView) -> dict[str, WantedState]:
+    states_by_action = {"start": WantedState.REPLACED, "replace": WantedState.RESTARTED, "stop": WantedState.GONE}
+    outcome = states_by_action.get(action.verb)
     if outcome is None:
         return {}
     if "/" in action.subject:
         return {action.subject: outcome}
     if outcome is WantedState.GONE:
-        there = [member.member for member in members_in_order(tree)]
-        return {name: outcome for name in there if _agent_of(name) == action.subject}
+        there = [member.member for member in sort_members(tree)]
+        return {name: outcome for name in there if _get_agent_name(name) == action.subject}
     return {name: outcome for agent in spec.agents if agent.agent_type == action.subject for name in agent.members}
 
 
-def check(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalState]:
+def check_goals(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalState]:
     """Return for each goal whether it has been reached. All goals on a host that does not answer are open.
 
     Args:
-        hosts: with their present trees; the only host of a cluster on one machine has an empty name.
+        hosts: with their current trees; the only host of a cluster on one machine has an empty name.
         goals: on any of these hosts.
     """
     found: list[GoalState] = []
@@ -172,7 +172,7 @@ def check(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalState]:
         if host.is_current and host.tree is not None:
             found += _check_tree(host.tree, on_this_host)
         else:
-            state = "" if host.state in {"joined", "here"} else f" is {words(host.state)}"
+            state = "" if host.state in {"joined", "here"} else f" is {format_state(host.state)}"
             why = f"{host.name}{state}: {host.reason}"
             found += [
                 GoalState(goal=goal, progress=GoalProgress.OPEN, state="unknown", reason=why) for goal in on_this_host
@@ -185,78 +185,78 @@ def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
     agents = {agent.agent: agent for agent in tree.agents}
     found = []
     for goal in goals:
-        agent = agents.get(_agent_of(goal.member))
-        state = _state_of(goal, known.get(goal.member), agent)
-        if goal.is_settled and goal.member not in known and _agent_of(goal.member) in tree.scaled:
+        agent = agents.get(_get_agent_name(goal.member))
+        state = _evaluate_goal(goal, known.get(goal.member), agent)
+        if goal.has_verdict and goal.member not in known and _get_agent_name(goal.member) in tree.scaled:
             # An operator has scaled it away meanwhile.
             continue
-        if goal.rolling_before is not None and agent is not None and state.progress is GoalProgress.OPEN:
-            has_aborted = agent.aborted and agent.rolling_restarts > goal.rolling_before
+        if goal.rolling_restarts_before is not None and agent is not None and state.progress is GoalProgress.OPEN:
+            has_aborted = agent.aborted and agent.rolling_restarts > goal.rolling_restarts_before
             if has_aborted:
                 state = replace(state, progress=GoalProgress.FAILED, reason=agent.aborted)
         found.append(state)
     return found
 
 
-def _state_of(goal: Goal, member: MemberView | None, agent: AgentView | None) -> GoalState:
+def _evaluate_goal(goal: Goal, member: MemberView | None, agent: AgentView | None) -> GoalState:
     if member is None:
-        return _state_without_member(goal, agent)
+        return _evaluate_missing_member(goal, agent)
     if member.state == UNKNOWN:
         return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=member.reason)
-    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.is_settled:
-        return _state_of_job(goal, member, member.job)
+    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.has_verdict:
+        return _evaluate_job_goal(goal, member, member.job)
     # The run of a removed job may finish, however long that takes.
-    is_final = goal.is_settled and (goal.outcome is not WantedState.GONE or member.job is not None)
-    progress = _judge_settled(goal, member, agent) if is_final else _progress(goal, member, agent)
+    is_final = goal.has_verdict and (goal.outcome is not WantedState.GONE or member.job is not None)
+    progress = _judge_after_verdict(goal, member, agent) if is_final else _judge_progress(goal, member, agent)
     is_tried = (
         agent is not None
         and agent.is_one_off
         and agent.affected
         and goal.outcome in {WantedState.RESTARTED, WantedState.REPLACED}
     )
-    if is_tried and (member.state in UP or (member.completed and member.failed_at is not None)):
-        # A change needs its end, and the verdict tells of its failure.
+    if is_tried and (member.state in UP_STATES or (member.completed and member.failed_at is not None)):
+        # A change needs the step to end, and the verdict reports its failure.
         progress = GoalProgress.OPEN
-    return GoalState(goal=goal, progress=progress, state=counted_state(member), reason=member.reason)
+    return GoalState(goal=goal, progress=progress, state=choose_summary_state(member), reason=member.reason)
 
 
-def _state_of_job(goal: Goal, member: MemberView, job: JobView) -> GoalState:
-    """Return the state of a job's goal. `stop` pauses a job, and `start` and `restart` let its schedule go on."""
-    state = GoalState(goal=goal, progress=GoalProgress.OPEN, state=counted_state(member), reason=member.reason)
+def _evaluate_job_goal(goal: Goal, member: MemberView, job: JobView) -> GoalState:
+    """Return the state of a job's goal. `stop` pauses a job; `start` and `restart` resume its schedule."""
+    state = GoalState(goal=goal, progress=GoalProgress.OPEN, state=choose_summary_state(member), reason=member.reason)
     if goal.outcome is WantedState.RAN:
-        run = next((run for run in job.runs if run.number > goal.last_run and run.due_at is None), None)
-        if run is None or run.outcome == Outcome.RUNNING:
+        run = next((run for run in job.runs if run.number > goal.last_run_number and run.due_at is None), None)
+        if run is None or run.outcome == JobRunOutcome.RUNNING:
             return state
-        progress = GoalProgress.REACHED if run.outcome == Outcome.SUCCEEDED else GoalProgress.FAILED
-        return GoalState(goal=goal, progress=progress, state=run.outcome, reason=summary(run))
+        progress = GoalProgress.REACHED if run.outcome == JobRunOutcome.SUCCEEDED else GoalProgress.FAILED
+        return GoalState(goal=goal, progress=progress, state=run.outcome, reason=summarize_run(run))
     is_open = {
-        WantedState.STOPPED: not job.paused or member.state not in AT_REST,
+        WantedState.STOPPED: not job.paused or member.state not in STOPPED_STATES,
         WantedState.SERVING: job.paused,
         WantedState.RESTARTED: job.paused,
     }
     return state if is_open.get(goal.outcome) else replace(state, progress=GoalProgress.REACHED)
 
 
-def _state_without_member(goal: Goal, agent: AgentView | None) -> GoalState:
+def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
     """Return the state of a goal whose member is missing: it is not there yet, or no longer."""
     # A member that a settled change has lost was removed by it, or has moved to another host.
-    is_removed = goal.is_settled and goal.state is not None
+    is_removed = goal.has_verdict and goal.state_before is not None
     if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
         return GoalState(goal=goal, progress=GoalProgress.REACHED, state="not there")
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
     # time limit, so it must not wait for a member that never comes back.
     is_complete = agent is None or agent.phase == "running"
-    has_no_limit = goal.rolling_before is not None or goal.outcome is WantedState.RAN
-    if has_no_limit and goal.state is not None and is_complete:
+    has_no_limit = goal.rolling_restarts_before is not None or goal.outcome is WantedState.RAN
+    if has_no_limit and goal.state_before is not None and is_complete:
         gone = "it was here, and has moved to another host or is no longer configured"
         return GoalState(goal=goal, progress=GoalProgress.FAILED, state="gone", reason=gone)
     return GoalState(goal=goal, progress=GoalProgress.OPEN, state="not there")
 
 
-def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return whether a goal has been reached. A job that has done its work counts as serving."""
     has_new_process = member.incarnation > goal.incarnation
-    has_changed = has_new_process or goal.state not in {member.state, UNKNOWN}
+    has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN}
     match goal.outcome:
         case WantedState.GONE:
             return GoalProgress.OPEN
@@ -264,19 +264,19 @@ def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalPr
             # It is no job any more.
             return GoalProgress.FAILED
         case WantedState.STOPPED:
-            return GoalProgress.REACHED if member.state in AT_REST else GoalProgress.OPEN
+            return GoalProgress.REACHED if member.state in STOPPED_STATES else GoalProgress.OPEN
         case WantedState.DRAINED:
             is_out = member.drained is not None and member.state != "serving" and not member.awaits_idle
             return GoalProgress.REACHED if is_out else GoalProgress.OPEN
         case WantedState.SERVING:
             is_reached = member.state == "serving" or (member.completed and has_changed)
         case WantedState.RESTARTED:
-            is_reached = (member.state in UP or member.completed) and has_new_process
+            is_reached = (member.state in UP_STATES or member.completed) and has_new_process
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.
-            is_as_before = member.state == goal.state == "stopped"
-            is_reached = not is_pending and (member.state in UP or member.completed or is_as_before)
+            is_as_before = member.state == goal.state_before == "stopped"
+            is_reached = not is_pending and (member.state in UP_STATES or member.completed or is_as_before)
         case _:
             assert_never(goal.outcome)
     if is_reached:
@@ -284,10 +284,10 @@ def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalPr
     if goal.outcome is WantedState.RESTARTED and member.completed and not has_new_process:
         # Its job has ended since the command, which starts it again.
         return GoalProgress.OPEN
-    return GoalProgress.FAILED if member.state in AT_REST and has_changed else GoalProgress.OPEN
+    return GoalProgress.FAILED if member.state in STOPPED_STATES and has_changed else GoalProgress.OPEN
 
 
-def _judge_settled(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _judge_after_verdict(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return whether a member runs as configured, now that the change has its verdict."""
     # An agent that is no longer configured is not listed.
     if agent is None or member.member in agent.to_replace:
@@ -307,16 +307,16 @@ def _judge_settled(goal: Goal, member: MemberView, agent: AgentView | None) -> G
         case _:
             # A member in a crash loop serves between its crashes.
             is_stable = member.failures <= 1 or goal.outcome is WantedState.RESTARTED
-            return GoalProgress.REACHED if member.state in UP and is_stable else GoalProgress.OPEN
+            return GoalProgress.REACHED if member.state in UP_STATES and is_stable else GoalProgress.OPEN
 
 
-def blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[Blocker]:
-    """Return the members for which open goals wait. Members that serve until their turn comes are last.
+def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[Blocker]:
+    """Return the members for which open goals wait. Members that serve while they wait come last.
 
     A host that does not answer is one blocker.
 
     Args:
-        hosts: with their present trees.
+        hosts: with their current trees.
         states: of all goals.
         now: seconds since the epoch.
     """
@@ -326,75 +326,83 @@ def blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float)
             each.goal.member for each in states if each.goal.host == host.name and each.progress is GoalProgress.OPEN
         ]
         if host.is_current and host.tree is not None:
-            found += _blockers_in_tree(host.tree, still_open, now, host.name)
+            found += _find_tree_blockers(host.tree, still_open, now, host.name)
         elif still_open:
             found.append(Blocker(name=f"host {host.name}", state=host.state, reason=host.reason))
     return sorted(found, key=lambda one: one.state == "serving")
 
 
-def _blockers_in_tree(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[Blocker]:
+def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[Blocker]:
     agents = {agent.agent: agent for agent in tree.agents}
-    concerned = {_agent_of(name) for name in still_open}
-    members = members_in_order(tree)
+    concerned = {_get_agent_name(name) for name in still_open}
+    members = sort_members(tree)
     there = [member for member in members if member.member in still_open]
     # An agent may hold back its members because another member is away.
     others = [
         member
         for member in members
-        if _agent_of(member.member) in concerned
+        if _get_agent_name(member.member) in concerned
         and member.member not in still_open
-        and member.state not in {*UP, *AT_REST, UNKNOWN}
+        and member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN}
     ]
     ordered = sorted([*there, *others], key=lambda one: (one.state == "serving", one.member not in still_open))
     known = {member.member for member in members}
     missing = [
-        Blocker(name=on_host(name, host), state="not there", reason="its agent has not reported it yet")
+        Blocker(name=qualify_with_host(name, host), state="not there", reason="its agent has not reported it yet")
         for name in still_open
         if name not in known
     ]
-    return [*(_blocker(member, agents.get(_agent_of(member.member)), now, host) for member in ordered), *missing]
+    return [
+        *(_build_blocker(member, agents.get(_get_agent_name(member.member)), now, host) for member in ordered),
+        *missing,
+    ]
 
 
-def _blocker(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> Blocker:
-    is_content = member.state in UP and not member.awaits_idle
-    next_step = "" if agent is None or is_content else what_next(member, agent, now, host=host)
+def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> Blocker:
+    is_content = member.state in UP_STATES and not member.awaits_idle
+    next_step = "" if agent is None or is_content else describe_next_step(member, agent, now, host=host)
     return Blocker(
-        name=on_host(member.member, host), state=member.shown_state, reason=member.reason, next_step=next_step
+        name=qualify_with_host(member.member, host),
+        state=member.display_state,
+        reason=member.reason,
+        next_step=next_step,
     )
 
 
-def blockers_of_shutdown(members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float) -> list[Blocker]:
+def find_shutdown_blockers(members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float) -> list[Blocker]:
     """Return the members for which the stop of a whole cluster waits; it leaves others running."""
-    going = [member for member in members if member.state in _ENDING]
+    going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
-    return [_blocker(member, agents.get(_agent_of(member.member)), now) for member in going]
+    return [_build_blocker(member, agents.get(_get_agent_name(member.member)), now) for member in going]
 
 
-def blocker_line(found: Sequence[Blocker]) -> str:
+def format_blocker_line(found: Sequence[Blocker]) -> str:
     """Return the first blocker and the number of others, as a line that stays until something changes."""
-    return printable(f"waiting for {first_of(found)}: {words(found[0].state)}: {found[0].reason}")
+    return escape_unprintable(
+        f"waiting for {name_first_blocker(found)}: {format_state(found[0].state)}: {found[0].reason}"
+    )
 
 
-def first_of(found: Sequence[Blocker]) -> str:
+def name_first_blocker(found: Sequence[Blocker]) -> str:
     """Return the name of the first blocker, and the number of others."""
     return f"{found[0].name} and {len(found) - 1} more" if len(found) > 1 else found[0].name
 
 
-def count_line(states: Sequence[GoalState]) -> str:
+def format_reached_count(states: Sequence[GoalState]) -> str:
     """Return how many of several goals have been reached: `2/5`; nothing for a single one."""
     reached = sum(each.progress is GoalProgress.REACHED for each in states)
     return f"{reached}/{len(states)}" if len(states) > 1 else ""
 
 
-def report(states: Iterable[GoalState], headline: str) -> str:
+def format_unreached_goals(states: Iterable[GoalState], headline: str) -> str:
     """Return a line for each goal that has not been reached, with the reason, below a headline."""
     lines = [headline]
     for each in states:
         if each.progress is not GoalProgress.REACHED:
             reason = f": {each.reason}" if each.reason else ""
-            lines.append(printable(f"  {each.goal.name}: {words(each.state)}{reason}"))
+            lines.append(escape_unprintable(f"  {each.goal.name}: {format_state(each.state)}{reason}"))
     return "\n".join(lines)
 
 
-def _agent_of(member: str) -> str:
+def _get_agent_name(member: str) -> str:
     return member.rpartition("/")[0]

@@ -6,15 +6,18 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, ask_status
+from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, fetch_host_views
 
-POLL_S = 0.25
-FIRST_POLL_S = 0.01
-"""The pause after the first look: many goals are reached at once. Each further one is twice as long, up to `POLL_S`."""
+POLL_INTERVAL_S = 0.25
+FIRST_POLL_INTERVAL_S = 0.01
+"""The delay after the first poll. It is short, as many goals are reached at once.
+
+Each further delay is twice as long, up to `POLL_INTERVAL_S`.
+"""
 
 
-def ask_about(directory: Path, *, has_others: bool) -> dict[str, HostView]:
-    """Return the hosts that a change is about, by name and with their present trees.
+def fetch_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, HostView]:
+    """Return the hosts that a change affects, by name and with their current trees.
 
     Args:
         directory: the cluster's runtime directory.
@@ -24,6 +27,6 @@ def ask_about(directory: Path, *, has_others: bool) -> dict[str, HostView]:
         NotRunningError: the cluster does not answer at the moment.
     """
     if has_others:
-        return ask_status(directory)
+        return fetch_host_views(directory)
     hosts, _ = ask_hosts(directory, {THIS_HOST: StatusRequest(request_id="")})
     return hosts

@@ -6,72 +6,90 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.hosts.selector import EVERY, choose, expanded, on_host, split
-from quaestor_actors.operations.views.next_step import what_next
-from quaestor_actors.operations.views.status import counted_state, members_in_order
-from quaestor_actors.operations.views.text import printable, words
+from quaestor_actors.core.hosts.selector import (
+    ALL_SELECTORS,
+    expand_selectors,
+    qualify_with_host,
+    select_members,
+    split_selector,
+)
+from quaestor_actors.operations.views.next_step import describe_next_step
+from quaestor_actors.operations.views.status import choose_summary_state, sort_members
+from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.operations.waiting.goals import Blocker, WantedState
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
-_REACHED = {
+_ACCEPTED_STATES = {
     WantedState.SERVING: frozenset({"serving", "done", "running", "idle", "paused"}),
     WantedState.STOPPED: frozenset({"stopped", "failed", "done", "idle", "paused"}),
 }
-"""The states with which `quaestor wait` is content."""
+"""The member states that satisfy `quaestor wait`, by wanted state."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
-    """What one look at a cluster shows."""
+class PollResult:
+    """The result of one poll of a cluster by `quaestor wait`."""
 
     blockers: tuple[Blocker, ...]
-    unknown: tuple[str, ...] = ()
-    """Selectors that name no member of the cluster, present or to come."""
+    unknown_selectors: tuple[str, ...] = ()
+    """The selectors that name no current or future member of the cluster."""
 
 
-def look_at(hosts: Iterable[HostView], selectors: Sequence[str], outcome: WantedState, *, now: float) -> Look:
+def find_wait_blockers(
+    hosts: Iterable[HostView], selectors: Sequence[str], outcome: WantedState, *, now: float
+) -> PollResult:
     """Return the members that have not reached an outcome, and hosts that do not answer.
 
     Args:
-        hosts: with their present trees; the only host of a cluster on one machine has an empty name.
+        hosts: with their current trees; the only host of a cluster on one machine has an empty name.
         selectors: `Worker/2` on all hosts, or `Worker/2@a3`; none: all members.
         outcome: `SERVING` or `STOPPED`.
         now: seconds since the epoch.
     """
     hosts = tuple(hosts)
     names = [host.name for host in hosts]
-    meant = {text: split(text, names) for text in selectors}
+    parsed_selectors = {text: split_selector(text, names) for text in selectors}
     trees = {host.name: host.tree for host in hosts if host.is_current and host.tree is not None}
     floating = _list_floating(trees.values())
-    floats = {text: some for text, (name, _) in meant.items() if (some := choose([name], floating).members)}
+    floats = {
+        text: some for text, (name, _) in parsed_selectors.items() if (some := select_members([name], floating).members)
+    }
     blockers: list[Blocker] = []
-    unknown = {text: None for text, (_, where) in meant.items() if text not in floats or where not in {None, *names}}
+    unknown = {
+        text: None for text, (_, where) in parsed_selectors.items() if text not in floats or where not in {None, *names}
+    }
     for host in hosts:
-        wanted = {text: name for text, (name, where) in meant.items() if where in {None, host.name}}
+        wanted = {text: name for text, (name, where) in parsed_selectors.items() if where in {None, host.name}}
         if selectors and not wanted:
             continue
         if host.is_current and host.tree is not None:
-            found = _look_at_tree(host.tree, list(dict.fromkeys(wanted.values())), outcome, now, host.name)
+            found = _find_tree_blockers(host.tree, list(dict.fromkeys(wanted.values())), outcome, now, host.name)
             blockers += found.blockers
-            known = [text for text, name in wanted.items() if name not in found.unknown]
+            known = [text for text, name in wanted.items() if name not in found.unknown_selectors]
         else:
             # Floating members leave a lost host, so they are awaited wherever they are.
             fixed = {
-                text: name for text, name in wanted.items() if text not in floats or _is_fixed(*meant[text], outcome)
+                text: name
+                for text, name in wanted.items()
+                if text not in floats or _waits_for_silent_host(*parsed_selectors[text], outcome)
             }
-            known = [text for text, name in fixed.items() if _may_have(host, name)]
+            known = [text for text, name in fixed.items() if _may_have_member(host, name)]
             if known or not selectors:
                 blockers.append(Blocker(name=f"host {host.name}", state=host.state, reason=host.reason))
         for text in known:
             unknown.pop(text, None)
     if outcome is WantedState.SERVING:
         # `all@a2` means whatever that host has.
-        named = [text for text in floats if meant[text][1] is None or meant[text][0].lower() not in EVERY]
-        awaited = [(floats[text], meant[text][1]) for text in named] if selectors else [(floating, None)]
+        named = [
+            text
+            for text in floats
+            if parsed_selectors[text][1] is None or parsed_selectors[text][0].lower() not in ALL_SELECTORS
+        ]
+        awaited = [(floats[text], parsed_selectors[text][1]) for text in named] if selectors else [(floating, None)]
         blockers += [each for members, where in awaited for each in _find_absent(members, where, trees)]
-    return Look(blockers=tuple(dict.fromkeys(blockers)), unknown=tuple(unknown))
+    return PollResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
 
 
 def _list_floating(trees: Iterable[TreeView]) -> tuple[str, ...]:
@@ -80,9 +98,9 @@ def _list_floating(trees: Iterable[TreeView]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name for tree, left_out in withheld for name in tree.floating if name not in left_out))
 
 
-def _is_fixed(name: str, where: str | None, outcome: WantedState) -> bool:
-    """Return whether a selector of floating members concerns a host that does not answer all the same."""
-    return where is not None or name.lower() in EVERY or outcome is WantedState.STOPPED
+def _waits_for_silent_host(name: str, where: str | None, outcome: WantedState) -> bool:
+    """Return whether a selector of floating members must still wait for a host that does not answer."""
+    return where is not None or name.lower() in ALL_SELECTORS or outcome is WantedState.STOPPED
 
 
 def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]) -> list[Blocker]:
@@ -96,7 +114,7 @@ def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str,
     }
     return [
         Blocker(
-            name=on_host(name, where or ""),
+            name=qualify_with_host(name, where or ""),
             state="unknown",
             reason=f"it is assigned to {places[name]}" if name in places else "it is assigned to no host yet",
         )
@@ -104,50 +122,57 @@ def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str,
     ]
 
 
-def _look_at_tree(tree: TreeView, selectors: Sequence[str], outcome: WantedState, now: float, host: str) -> Look:
+def _find_tree_blockers(
+    tree: TreeView, selectors: Sequence[str], outcome: WantedState, now: float, host: str
+) -> PollResult:
     agents = {agent.agent: agent for agent in tree.agents}
-    ordered = members_in_order(tree)
+    ordered = sort_members(tree)
     # Some agents may not have reported their members yet, so only the tree knows all that `all` means.
-    meant = {text: expanded([text], agents) for text in selectors}
+    meant = {text: expand_selectors([text], agents) for text in selectors}
     wanted = [name for names in meant.values() for name in names] if selectors else agents
-    chosen = choose(wanted, [member.member for member in ordered])
+    chosen = select_members(wanted, [member.member for member in ordered])
     blockers = [
-        _blocker(member, agents.get(member.member.rpartition("/")[0]), now, host)
+        _build_blocker(member, agents.get(member.member.rpartition("/")[0]), now, host)
         for member in ordered
-        if member.member in chosen.members and counted_state(member) not in _REACHED[outcome]
+        if member.member in chosen.members and choose_summary_state(member) not in _ACCEPTED_STATES[outcome]
     ]
     # An agent reports its members some moments after itself, all at once.
     empty = agents.keys() - {member.member.rpartition("/")[0] for member in ordered}
     # An agent that runs without members has none on this host, unless a change is about to add them.
     coming = {name.rpartition("/")[0] for name in tree.to_add}
     silent = {name for name in empty if agents[name].phase != "running" or agents[name].affected or name in coming}
-    agent_of = {each: each.rpartition("/")[0] or each for each in chosen.unknown}
+    agent_of = {each: each.rpartition("/")[0] or each for each in chosen.unknown_selectors}
     early = {each: agents[name] for each, name in agent_of.items() if name in silent}
-    blockers += [Blocker(name=on_host(each, host), state="unknown", reason=_why_absent(early[each])) for each in early]
-    missing = {each for each in chosen.unknown if each not in early and each.removesuffix("/*") not in empty}
+    blockers += [
+        Blocker(name=qualify_with_host(each, host), state="unknown", reason=_explain_absence(early[each]))
+        for each in early
+    ]
+    missing = {each for each in chosen.unknown_selectors if each not in early and each.removesuffix("/*") not in empty}
     unknown = tuple(text for text, names in meant.items() if names and missing.issuperset(names))
-    return Look(blockers=tuple(blockers), unknown=unknown)
+    return PollResult(blockers=tuple(blockers), unknown_selectors=unknown)
 
 
-def _why_absent(agent: AgentView) -> str:
+def _explain_absence(agent: AgentView) -> str:
     return "a change adds it, and has not started it" if agent.affected else "its supervisor has not reported yet"
 
 
-def _blocker(member: MemberView, agent: AgentView | None, now: float, host: str) -> Blocker:
-    next_step = "" if agent is None else what_next(member, agent, now, host=host)
-    return Blocker(name=on_host(member.member, host), state=member.state, reason=member.reason, next_step=next_step)
+def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str) -> Blocker:
+    next_step = "" if agent is None else describe_next_step(member, agent, now, host=host)
+    return Blocker(
+        name=qualify_with_host(member.member, host), state=member.state, reason=member.reason, next_step=next_step
+    )
 
 
-def _may_have(host: HostView, name: str) -> bool:
+def _may_have_member(host: HostView, name: str) -> bool:
     """Return whether a host that does not answer may have such a member."""
     if host.tree is None:
         return True
-    return bool(choose([name], [member.member for member in host.tree.members]).members)
+    return bool(select_members([name], [member.member for member in host.tree.members]).members)
 
 
-def report(blockers: Sequence[Blocker], outcome: WantedState, timeout_s: float) -> str:
+def format_timeout_report(blockers: Sequence[Blocker], outcome: WantedState, timeout_s: float) -> str:
     """Return a line for each member that has not reached the outcome in time, with the reason."""
     have = "do not serve" if outcome is WantedState.SERVING else "have not stopped"
     lines = [f"quaestor: after {timeout_s:g} s these {have}:"]
-    lines += [printable(f"  {each.name}: {words(each.state)}: {each.reason}") for each in blockers]
+    lines += [escape_unprintable(f"  {each.name}: {format_state(each.state)}: {each.reason}") for each in blockers]
     return "\n".join(lines)

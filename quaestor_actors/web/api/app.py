@@ -20,90 +20,94 @@ from starlette.types import Receive, Scope, Send
 
 from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.core.access.api_access import ApiToken, Permission
-from quaestor_actors.core.hosts.near_names import nearest
+from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
-from quaestor_actors.operations.remarks import collected_remarks
-from quaestor_actors.web.api.documents import json_response
-from quaestor_actors.web.api.guards import Guard, token_of_request
+from quaestor_actors.operations.remarks import collect_remarks
+from quaestor_actors.web.api.documents import build_json_response
+from quaestor_actors.web.api.guards import RequestGuard, authenticate_request
 from quaestor_actors.web.api.openapi import OPERATIONS as DESCRIPTION
-from quaestor_actors.web.api.operating import OPERATIONS as OPERATING
-from quaestor_actors.web.api.operations import Asked, Operation, Stream, text
-from quaestor_actors.web.api.page import page_routes
+from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, StreamResult, parse_text
+from quaestor_actors.web.api.page import build_page_routes
 from quaestor_actors.web.api.page_operations import OPERATIONS as OVERVIEW
-from quaestor_actors.web.api.reading import OPERATIONS as READING
-from quaestor_actors.web.api.rights import check_request, limit_answer, select_running
+from quaestor_actors.web.api.read_operations import OPERATIONS as READING
+from quaestor_actors.web.api.rights import check_token_rights, filter_response, resolve_running_selectors
 from quaestor_actors.web.api.streams import OPERATIONS as STREAMS
 from quaestor_actors.web.api.streams import send_stream
+from quaestor_actors.web.api.write_operations import OPERATIONS as OPERATING
 
-OPERATIONS: tuple[Operation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
+OPERATIONS: tuple[ApiOperation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
 
-Tokens = Callable[[], Iterable[ApiToken]]
+TokenProvider = Callable[[], Iterable[ApiToken]]
 
 
-def application(start: StartApi, *, tokens: Tokens, names: Sequence[str]) -> Starlette:
-    """Return the application.
+def build_application(start: StartApi, *, tokens: TokenProvider, host_names: Sequence[str]) -> Starlette:
+    """Build the Starlette application with a route for each operation.
 
     Args:
         start: the cluster, and its hosts.
-        tokens: returns those that are valid at the moment.
-        names: those by which clients may reach it.
+        tokens: returns the tokens that are valid at the moment.
+        host_names: the names by which clients may reach the server.
     """
     routes = [
-        Route(each.path, partial(_answer, each, start, tokens), methods=[each.method], name=each.path)
+        Route(each.path, partial(_handle_request, each, start, tokens), methods=[each.method], name=each.path)
         for each in OPERATIONS
     ]
     return Starlette(
-        routes=[*routes, *page_routes(), Mount("/", _elsewhere)],
-        middleware=[Middleware(Guard, names=names)],
+        routes=[*routes, *build_page_routes(), Mount("/", _reject_unknown_route)],
+        middleware=[Middleware(RequestGuard, host_names=host_names)],
         exception_handlers={
-            HTTPException: _refused,
-            ClientDisconnect: _left,
-            Exception: _crashed,
+            HTTPException: _handle_http_error,
+            ClientDisconnect: _handle_client_disconnect,
+            Exception: _handle_unexpected_error,
         },
     )
 
 
-async def _answer(operation: Operation, start: StartApi, tokens: Tokens, request: Request) -> Response:
-    """Answer a request. Every document, error and stream of an operation passes `limit_answer` here."""
-    token = token_of_request(request, tokens())
+async def _handle_request(
+    operation: ApiOperation, start: StartApi, tokens: TokenProvider, request: Request
+) -> Response:
+    """Answer a request. Every document, error and stream of an operation passes `filter_response` here."""
+    token = authenticate_request(request, tokens())
     if operation.permission is Permission.OPERATE and token.permission is not Permission.OPERATE:
         raise HTTPException(403, f"the token {token.name} is only for reading")
-    given = await _given(request)
-    selectors = _selectors(operation, given)
-    agents = [str(each) for each in given.get("agent", [])] if operation.names_agent else []
-    check_request(operation, token, [*selectors, *agents], start.hosts)
-    asked = Asked(
+    raw_values = await _read_raw_values(request)
+    selectors = _pop_selectors(operation, raw_values)
+    agents = [str(each) for each in raw_values.get("agent", [])] if operation.names_agent else []
+    check_token_rights(operation, token, [*selectors, *agents], start.hosts)
+    api_request = ApiRequest(
         directory=start.directory,
         hosts=start.hosts,
         token=token,
         selectors=selectors,
-        values=_values(operation, given),
+        values=_parse_parameters(operation, raw_values),
         headers=request.headers,
-        is_valid=lambda: token in tokens(),
-        is_gone=request.is_disconnected,
+        is_token_valid=lambda: token in tokens(),
+        is_disconnected=request.is_disconnected,
     )
     try:
-        found = await _perform(operation, asked)
-        shown = found if operation.is_for_all else await limit_answer(asked, operation.schema, found)
-        return await send_stream(asked, shown) if isinstance(shown, Stream) else shown
+        found = await _perform_operation(operation, api_request)
+        permitted = (
+            found if operation.is_cluster_independent else await filter_response(api_request, operation.schema, found)
+        )
+        return await send_stream(api_request, permitted) if isinstance(permitted, StreamResult) else permitted
     except (HTTPException, QuaestorError) as error:
-        return await limit_answer(asked, "error", _describe_failure(error))
+        return await filter_response(api_request, "error", _build_error_response(error))
 
 
-async def _perform(operation: Operation, asked: Asked) -> Response | Stream:
-    if asked.token.agents and operation.permission is Permission.OPERATE and operation.has_selectors:
-        asked = replace(asked, selectors=await run_in_threadpool(select_running, asked))
-    with collected_remarks() as remarks:
-        if iscoroutinefunction(operation.answer):
-            found = await operation.answer(asked)
+async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -> Response | StreamResult:
+    if api_request.token.agents and operation.permission is Permission.OPERATE and operation.has_selectors:
+        api_request = replace(api_request, selectors=await run_in_threadpool(resolve_running_selectors, api_request))
+    with collect_remarks() as remarks:
+        if iscoroutinefunction(operation.handler):
+            found = await operation.handler(api_request)
         else:
-            found = await run_in_threadpool(operation.answer, asked)
-    return found if isinstance(found, Response | Stream) else json_response(found, remarks=remarks)
+            found = await run_in_threadpool(operation.handler, api_request)
+    return found if isinstance(found, Response | StreamResult) else build_json_response(found, remarks=remarks)
 
 
-def _selectors(operation: Operation, given: dict[str, list[Any]]) -> tuple[str, ...]:
-    """Take the members that a request is about out of its values."""
-    named = _read("select", text, given.pop("select", []))
+def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Any]]) -> tuple[str, ...]:
+    """Remove `select` from the values of a request, and return the selectors that it names."""
+    named = _parse_values("select", parse_text, raw_values.pop("select", []))
     if named and not operation.has_selectors:
         raise HTTPException(400, "this request is not about members: leave out select")
     if operation.needs_selectors and not named:
@@ -111,11 +115,11 @@ def _selectors(operation: Operation, given: dict[str, list[Any]]) -> tuple[str, 
     return tuple(named)
 
 
-async def _given(request: Request) -> dict[str, list[Any]]:
+async def _read_raw_values(request: Request) -> dict[str, list[Any]]:
     """Return the values that a client has sent, by name."""
-    given: dict[str, list[Any]] = {}
+    raw_values: dict[str, list[Any]] = {}
     for name, value in request.query_params.multi_items():
-        given.setdefault(name, []).append(value)
+        raw_values.setdefault(name, []).append(value)
     if request.method == "POST" and (body := await request.body()):
         try:
             document = json.loads(body)
@@ -125,67 +129,67 @@ async def _given(request: Request) -> dict[str, list[Any]]:
             raise HTTPException(400, 'the body must be a JSON object, such as {"select": ["Worker"]}')
         # Some clients send a null for each value that they leave out.
         sent = {name: value for name, value in document.items() if value is not None}
-        given |= {name: value if isinstance(value, list) else [value] for name, value in sent.items()}
-    return given
+        raw_values |= {name: value if isinstance(value, list) else [value] for name, value in sent.items()}
+    return raw_values
 
 
-def _values(operation: Operation, given: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
+def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
     """Return the value of each parameter; refuse wrong ones, and unknown names."""
     known = {each.name: each for each in operation.parameters}
-    if unknown := [name for name in given if name not in known]:
+    if unknown := [name for name in raw_values if name not in known]:
         names = [*(["select"] if operation.has_selectors else []), *known]
         there = f"there are {', '.join(names)}" if names else "there is none"
         raise HTTPException(400, f"unknown parameter {unknown[0]!r}; {there}")
     values = {}
     for name, parameter in known.items():
-        found = given.get(name, ())
+        found = raw_values.get(name, ())
         if parameter.is_required and not found:
             raise HTTPException(400, f"{name} is missing: {parameter.description}")
         if len(found) > 1 and not parameter.is_list:
             raise HTTPException(400, f"{name} was given {len(found)} times")
-        read = _read(name, parameter.read, found)
+        read = _parse_values(name, parameter.parse, found)
         values[name] = tuple(read) if parameter.is_list else read[0] if read else parameter.default
     return values
 
 
-def _read(name: str, read: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
+def _parse_values(name: str, read: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
     try:
         return [read(each) for each in values]
     except ValueError as error:
         raise HTTPException(400, f"{name}: {error}") from error
 
 
-async def _elsewhere(scope: Scope, _receive: Receive, _send: Send) -> NoReturn:
-    """Refuse a request that no operation answers, with the one that the client may mean."""
+async def _reject_unknown_route(scope: Scope, _receive: Receive, _send: Send) -> NoReturn:
+    """Refuse a request that no operation answers, and suggest the method or path that the client may mean."""
     method, path = scope["method"], scope["path"]
     if methods := [each.method for each in OPERATIONS if each.path == path]:
         there = " or ".join(methods)
         raise HTTPException(405, f"{method} does not work here: use {there} {path}", {"Allow": ", ".join(methods)})
-    near = nearest(path, {each.path for each in OPERATIONS})
+    near = find_nearest_name(path, {each.path for each in OPERATIONS})
     remedy = "GET /v1/openapi.json describes what there is" if near is None else f"did you mean {near}?"
     raise HTTPException(404, f"there is nothing at {path}; {remedy}")
 
 
-async def _refused(_request: Request, error: Exception) -> Response:
-    return _describe_failure(error)
+async def _handle_http_error(_request: Request, error: Exception) -> Response:
+    return _build_error_response(error)
 
 
-def _describe_failure(error: Exception) -> Response:
+def _build_error_response(error: Exception) -> Response:
     if isinstance(error, HTTPException):
-        return json_response({"error": error.detail}, error.status_code, error.headers)
+        return build_json_response({"error": error.detail}, error.status_code, error.headers)
     # Programs such as curl repeat a request after most codes above 499. A second restart would restart again.
     status = (
         409 if isinstance(error, ConflictError | ConfigError) else 503 if isinstance(error, NotRunningError) else 500
     )
-    return json_response({"error": str(error)}, status)
+    return build_json_response({"error": str(error)}, status)
 
 
-async def _left(_request: Request, _error: Exception) -> Response:
+async def _handle_client_disconnect(_request: Request, _error: Exception) -> Response:
     # Nobody gets it: the client has closed the connection in the middle of its body.
     return Response()
 
 
-async def _crashed(_request: Request, error: Exception) -> Response:
+async def _handle_unexpected_error(_request: Request, error: Exception) -> Response:
     # Starlette raises the error again, so that the log has its traceback.
     what = f"this is a bug in quaestor: {type(error).__name__}"
-    return json_response({"error": f"{what}; system.log in the cluster's log directory has the details"}, 500)
+    return build_json_response({"error": f"{what}; system.log in the cluster's log directory has the details"}, 500)

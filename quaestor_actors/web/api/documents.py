@@ -1,4 +1,4 @@
-"""Documents as answers. Clients that ask the same at the same time share one."""
+"""JSON responses. Clients that send the same request at the same time share one response."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from weakref import WeakValueDictionary
 from starlette.concurrency import run_in_threadpool
 from starlette.responses import Response
 
-from quaestor_actors.operations.remarks import collected_remarks
-from quaestor_actors.web.api.operations import JSON, Asked
+from quaestor_actors.operations.remarks import collect_remarks
+from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiRequest
 
 
 class DocumentResponse(Response):
@@ -21,23 +21,25 @@ class DocumentResponse(Response):
     def __init__(self, document: Mapping[str, Any], status: int, headers: Mapping[str, str] | None) -> None:
         """Encode the document."""
         # With an indentation, Python's own encoder would write it, which takes four times as long.
-        super().__init__(json.dumps(document, separators=(",", ":")) + "\n", status, headers, media_type=JSON)
+        super().__init__(
+            json.dumps(document, separators=(",", ":")) + "\n", status, headers, media_type=JSON_MEDIA_TYPE
+        )
         self.document = document
 
 
-def json_response(
+def build_json_response(
     document: Mapping[str, Any],
     status: int = 200,
     headers: Mapping[str, str] | None = None,
     *,
     remarks: Sequence[str] = (),
 ) -> Response:
-    """Return a document as an answer, with the remarks that a command would print beside it."""
+    """Return a JSON response with a document, and with the remarks that a command would print along with it."""
     return DocumentResponse({**document, "remarks": remarks} if remarks else document, status, headers)
 
 
-def shared(answer: Callable[[Asked], Mapping[str, Any]]) -> Callable[[Asked], Awaitable[Response]]:
-    """Return a function that answers clients with the same question at once.
+def coalesce_requests(answer: Callable[[ApiRequest], Mapping[str, Any]]) -> Callable[[ApiRequest], Awaitable[Response]]:
+    """Wrap a handler so that identical concurrent requests share one response.
 
     An answer is never older than the question: a client that comes while one is being made gets the next one. So a
     client that has changed the cluster sees the change.
@@ -45,21 +47,21 @@ def shared(answer: Callable[[Asked], Mapping[str, Any]]) -> Callable[[Asked], Aw
     Args:
         answer: returns the document for a request; it may block.
     """
-    awaited: dict[Hashable, asyncio.Future[Response]] = {}
-    """Answers that have not been begun, by the question."""
-    turns: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
+    pending_responses: dict[Hashable, asyncio.Future[Response]] = {}
+    """The responses whose computation has not begun, by the request's key."""
+    locks: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
-    async def make(asked: Asked, question: Hashable) -> Response:
-        async with turns.setdefault(question, asyncio.Lock()):
-            del awaited[question]
-            with collected_remarks() as remarks:
-                document = await run_in_threadpool(answer, asked)
-            return json_response(document, remarks=remarks)
+    async def build_response(api_request: ApiRequest, request_key: Hashable) -> Response:
+        async with locks.setdefault(request_key, asyncio.Lock()):
+            del pending_responses[request_key]
+            with collect_remarks() as remarks:
+                document = await run_in_threadpool(answer, api_request)
+            return build_json_response(document, remarks=remarks)
 
-    async def answer_once(asked: Asked) -> Response:
-        question = (asked.selectors, asked.token.agents, *asked.values.items())
-        if question not in awaited:
-            awaited[question] = asyncio.ensure_future(make(asked, question))
-        return await awaited[question]
+    async def answer_once(api_request: ApiRequest) -> Response:
+        request_key = (api_request.selectors, api_request.token.agents, *api_request.values.items())
+        if request_key not in pending_responses:
+            pending_responses[request_key] = asyncio.ensure_future(build_response(api_request, request_key))
+        return await pending_responses[request_key]
 
     return answer_once

@@ -10,41 +10,41 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from quaestor_actors.core.access.api_access import ApiToken, holder_of
-from quaestor_actors.web.api.documents import json_response
+from quaestor_actors.core.access.api_access import ApiToken, find_matching_token
+from quaestor_actors.web.api.documents import build_json_response
 
-LARGEST_BODY = 65_536
-"""In bytes. A body has names of members and some numbers."""
-_SAME = frozenset({"same-origin", "none"})
+MAX_BODY_BYTES = 65_536
+"""The maximum size of a request's body. A body has only names of members and some numbers."""
+_OWN_FETCH_SITES = frozenset({"same-origin", "none"})
 
 
-class Guard:
+class RequestGuard:
     """Refuses requests that a foreign web page may have sent through a browser, and bodies that are too large."""
 
-    def __init__(self, app: ASGIApp, names: Sequence[str]) -> None:
+    def __init__(self, app: ASGIApp, host_names: Sequence[str]) -> None:
         """Take the application, and the names by which clients may reach it; each IP address may be used, too."""
         self._app = app
-        self._names = frozenset(each.lower() for each in names)
+        self._host_names = frozenset(each.lower() for each in host_names)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request, or refuse it."""
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
-        refusal = self._refusal(headers, is_page=(scope["method"], scope["path"]) == ("GET", "/"))
+        refusal = self._find_refusal(headers, is_page=(scope["method"], scope["path"]) == ("GET", "/"))
         if refusal is not None:
             status, why = refusal
-            await json_response({"error": why}, status)(scope, receive, send)
+            await build_json_response({"error": why}, status)(scope, receive, send)
             return
-        await self._app(scope, _limited(receive), send)
+        await self._app(scope, _limit_body_size(receive), send)
 
-    def _refusal(self, headers: Headers, *, is_page: bool) -> tuple[int, str] | None:
+    def _find_refusal(self, headers: Headers, *, is_page: bool) -> tuple[int, str] | None:
         host = headers.get("host", "")
-        if not self._is_own(host):
+        if not self._is_own_host(host):
             # A foreign page may have pointed its own name at this server.
             return 421, f"{host!r} is no name of this server; set it in hostNames of api"
         origin = headers.get("origin")
-        is_own = headers.get("sec-fetch-site", "none") in _SAME and origin in {
+        is_own = headers.get("sec-fetch-site", "none") in _OWN_FETCH_SITES and origin in {
             None,
             f"http://{host}",
             f"https://{host}",
@@ -53,13 +53,13 @@ class Guard:
         if not is_own and not is_page:
             return 403, "a web page of another site must not use this API"
         length = headers.get("content-length", "0")
-        if not length.isdecimal() or int(length) > LARGEST_BODY:
-            return 413, f"the body is larger than {LARGEST_BODY} bytes"
+        if not length.isdecimal() or int(length) > MAX_BODY_BYTES:
+            return 413, f"the body is larger than {MAX_BODY_BYTES} bytes"
         return None
 
-    def _is_own(self, host: str) -> bool:
+    def _is_own_host(self, host: str) -> bool:
         name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() else host
-        if name.lower() in self._names:
+        if name.lower() in self._host_names:
             return True
         try:
             ipaddress.ip_address(name.strip("[]"))
@@ -68,30 +68,30 @@ class Guard:
         return True
 
 
-def _limited(receive: Receive) -> Receive:
+def _limit_body_size(receive: Receive) -> Receive:
     """Return a function that receives a body, and refuses one that turns out too large."""
-    received = 0
+    received_bytes = 0
 
-    async def limited() -> Message:
-        nonlocal received
+    async def receive_with_limit() -> Message:
+        nonlocal received_bytes
         message = await receive()
-        received += len(message.get("body", b""))
-        if received > LARGEST_BODY:
-            raise HTTPException(413, f"the body is larger than {LARGEST_BODY} bytes")
+        received_bytes += len(message.get("body", b""))
+        if received_bytes > MAX_BODY_BYTES:
+            raise HTTPException(413, f"the body is larger than {MAX_BODY_BYTES} bytes")
         return message
 
-    return limited
+    return receive_with_limit
 
 
-def token_of_request(request: Request, tokens: Iterable[ApiToken]) -> ApiToken:
-    """Return the token that a client shows.
+def authenticate_request(request: Request, tokens: Iterable[ApiToken]) -> ApiToken:
+    """Return the token that matches a request's Authorization header.
 
     Raises:
-        HTTPException: it shows none, or one that is not valid.
+        HTTPException: the request has no token, or one that is not valid.
     """
-    scheme, _, shown = request.headers.get("authorization", "").partition(" ")
-    found = holder_of(tokens, shown.strip()) if scheme.lower() == "bearer" else None
+    scheme, _, secret = request.headers.get("authorization", "").partition(" ")
+    found = find_matching_token(tokens, secret.strip()) if scheme.lower() == "bearer" else None
     if found is None:
-        why = "this token is not valid" if shown else "send a token: Authorization: Bearer TOKEN"
+        why = "this token is not valid" if secret else "send a token: Authorization: Bearer TOKEN"
         raise HTTPException(401, f"{why}; `quaestor api --token` prints one", {"WWW-Authenticate": "Bearer"})
     return found

@@ -9,42 +9,42 @@ from pathlib import Path
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.secrets.log_masking import mask_lines
 from quaestor_actors.core.secrets.masking import prepare_masker
-from quaestor_actors.operations.queries.output_of_hosts import Lines
+from quaestor_actors.operations.queries.output_of_hosts import OutputLines
 
 
-class OutputMask:
-    """Knows for each member whether its next line may continue a part of a line."""
+class OutputMasker:
+    """Masks secrets in output, and tracks for each member whether its next line continues a partial one."""
 
-    def __init__(self, directory: Path, *, longest_line: int, is_followed: bool) -> None:
+    def __init__(self, directory: Path, *, max_line_bytes: int, is_following: bool) -> None:
         """Begin before the first line.
 
         Args:
             directory: the cluster's runtime directory.
-            longest_line: in bytes; a longer line comes in parts.
-            is_followed: an unfinished line is held back. Otherwise the last line may be one.
+            max_line_bytes: in bytes; a longer line comes in parts.
+            is_following: an unfinished line is held back. Otherwise the last line may be one.
         """
         self._directory = directory
-        self._longest_line = longest_line
-        self._is_followed = is_followed
-        self._at_line_start: set[str] = set()
+        self._max_line_bytes = max_line_bytes
+        self._is_following = is_following
+        self._members_at_line_start: set[str] = set()
 
-    def apply(self, found: Iterable[Lines]) -> Iterator[Lines]:
-        """Yield the lines without the secrets that are kept now."""
-        secrets = kept_secrets.values_in(self._directory)
+    def apply(self, found: Iterable[OutputLines]) -> Iterator[OutputLines]:
+        """Yield the lines with the currently stored secrets masked."""
+        secrets = kept_secrets.read_secret_values(self._directory)
         if not secrets:
             yield from found
             return
         masker = prepare_masker(secrets)
         for lines in found:
-            is_part = len(lines.texts[-1]) >= self._longest_line
+            is_part = len(lines.texts[-1]) >= self._max_line_bytes
             texts = mask_lines(
                 masker,
                 lines.texts,
-                may_lack_start=lines.member not in self._at_line_start,
-                may_lack_end=is_part or not self._is_followed,
+                may_be_cut_at_start=lines.member not in self._members_at_line_start,
+                may_be_cut_at_end=is_part or not self._is_following,
             )
             if is_part:
-                self._at_line_start.discard(lines.member)
+                self._members_at_line_start.discard(lines.member)
             else:
-                self._at_line_start.add(lines.member)
+                self._members_at_line_start.add(lines.member)
             yield replace(lines, texts=texts)

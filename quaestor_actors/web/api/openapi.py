@@ -10,22 +10,22 @@ from pathlib import Path
 from starlette.responses import Response
 
 from quaestor_actors.util import running_code
-from quaestor_actors.web.api.operations import JSON, Asked, Operation
+from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiRequest
 
-DOCUMENT = Path(__file__).with_name("openapi.json")
+DOCUMENT_PATH = Path(__file__).with_name("openapi.json")
 
 
-def openapi(_asked: Asked) -> Response:
-    """Return the description."""
-    return Response(running_code.read_files("web/api")[DOCUMENT.name], media_type=JSON)
+def handle_openapi(_api_request: ApiRequest) -> Response:
+    """Return the OpenAPI document."""
+    return Response(running_code.read_files("web/api")[DOCUMENT_PATH.name], media_type=JSON_MEDIA_TYPE)
 
 
 OPERATIONS = (
-    Operation(
+    ApiOperation(
         method="GET",
         path="/v1/openapi.json",
         summary="This OpenAPI document. Tools can generate clients from it.",
-        answer=openapi,
-        is_for_all=True,
+        handler=handle_openapi,
+        is_cluster_independent=True,
     ),
 )

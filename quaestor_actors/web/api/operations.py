@@ -1,4 +1,4 @@
-"""The rows of which the API consists: from each come a route, its checks, and a part of the OpenAPI document."""
+"""The table entries that define the API: each yields a route, its checks, and a part of the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from typing import Any
 
 from quaestor_actors.core.access.api_access import ApiToken, Permission
 
-JSON = "application/json"
+JSON_MEDIA_TYPE = "application/json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parameter:
+class ApiParameter:
     """A value that a client may send: in the query, or with POST also as a field of a JSON object."""
 
     name: str
     description: str
     schema: Mapping[str, Any]
-    """Of the value, as in JSON schemas."""
-    read: Callable[[Any], Any]
-    """Returns the value; raises ValueError with the reason."""
+    """The JSON schema of the value."""
+    parse: Callable[[Any], Any]
+    """The function that parses the value; it raises ValueError with the reason."""
     default: Any = None
     is_list: bool = False
-    """The client may send it several times."""
+    """Whether the client may send the parameter several times."""
     is_required: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asked:
+class ApiRequest:
     """A request whose token and values are valid."""
 
     directory: Path
@@ -38,76 +38,76 @@ class Asked:
     """The names of the cluster's hosts; one empty name on one machine."""
     token: ApiToken
     selectors: tuple[str, ...]
-    """The members or agents that it is about; none: all. For a limited token, `web.api.rights` narrows a change."""
+    """The members or agents that the request names; empty: all. `web.api.rights` narrows a limited token's change."""
     values: Mapping[str, Any]
-    """Those of all other parameters, by name."""
+    """The values of all other parameters, by name."""
     headers: Mapping[str, str]
-    """Those of the request, by name in any case."""
-    is_valid: Callable[[], bool]
-    """Returns whether the token still gives the same rights. An answer that goes on for long asks again and again."""
-    is_gone: Callable[[], Awaitable[bool]]
-    """Returns whether the client has closed its connection."""
+    """The request's headers, by case-insensitive name."""
+    is_token_valid: Callable[[], bool]
+    """A function that returns whether the token still gives the same rights. A long response calls it repeatedly."""
+    is_disconnected: Callable[[], Awaitable[bool]]
+    """A function that returns whether the client has closed its connection."""
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
-    """The end of a message. A client that comes back with this text gets what follows."""
+class ResumePoint:
+    """The end of a streamed message. A client that reconnects with this text gets what follows."""
 
     text: str
 
 
-Piece = str | Place
+StreamChunk = str | ResumePoint
 """Lines of JSON, or the end of the message that they make up; an empty text if there is nothing new."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stream:
-    """An answer that is sent piece by piece."""
+class StreamResult:
+    """A result that is sent chunk by chunk."""
 
-    pieces: AsyncGenerator[Piece, None]
+    chunks: AsyncGenerator[StreamChunk, None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Operation:
+class ApiOperation:
     """One kind of request."""
 
     method: str
     path: str
     summary: str
-    answer: Callable[[Asked], Any]
-    """Returns the document, a result of `json_response`, or a `Stream`. A QuaestorError becomes an error answer.
+    handler: Callable[[ApiRequest], Any]
+    """The handler. It returns the document, a JSON response, or a `StreamResult`; a QuaestorError becomes an error.
 
     A plain function runs on a thread of its own, so it may block; a coroutine function runs on the server's loop.
     """
     permission: Permission = Permission.READ
     has_selectors: bool = False
-    """It is about members or agents, which the client names with `select`."""
+    """Whether the operation is about members or agents, which the client names with `select`."""
     needs_selectors: bool = False
-    """The client must name them, so that an empty request does not stop everything."""
+    """Whether the client must send `select`, so that an empty request does not stop everything."""
     names_agent: bool = False
-    """Its parameter `agent` names the one agent that it is about."""
-    parameters: Sequence[Parameter] = ()
+    """Whether the parameter `agent` names the one agent that the operation is about."""
+    parameters: Sequence[ApiParameter] = ()
     schema: str = ""
-    """The file in docs/schemas that describes the document, without its ending.
+    """The file in docs/schemas that describes the document, without its extension.
 
     A limited token may use the operation only if `core.access.limited_answers` has a rule for that schema.
     """
-    media_types: Sequence[str] = (JSON,)
-    """Those of its answers. All others than JSON are streams: the schema describes each of their lines."""
+    media_types: Sequence[str] = (JSON_MEDIA_TYPE,)
+    """The media types of the responses. All but JSON are streams: the schema describes each of their lines."""
     statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
     """The HTTP status codes of answers with a document, and their meanings; those of errors are the same everywhere."""
-    is_for_all: bool = False
-    """Its answer is the same in every cluster, so a limited token gets it as it is."""
+    is_cluster_independent: bool = False
+    """Whether the response is the same in every cluster, so that a limited token gets it unfiltered."""
 
 
-def text(value: Any) -> str:
-    """Return the value of a parameter that is a text; raise ValueError if it is none."""
+def parse_text(value: Any) -> str:
+    """Return the value of a text parameter; raise ValueError if it is not a string."""
     if not isinstance(value, str):
-        raise ValueError(f"{value!r} is no text")  # noqa: TRY004 - it is the client's fault
+        raise ValueError(f"{value!r} is no text")  # noqa: TRY004 - it is the client's error
     return value
 
 
-def truth(value: Any) -> bool:
+def parse_boolean(value: Any) -> bool:
     """Return the value of a parameter that is true or false; raise ValueError if it is neither."""
     try:
         return {"true": True, "1": True, "false": False, "0": False}[str(value).lower()]

@@ -11,41 +11,41 @@ from contextlib import asynccontextmanager
 from itertools import count
 from pathlib import Path
 
-from quaestor_actors.operations.queries.hosts import own_host
+from quaestor_actors.operations.queries.hosts import read_own_host_name
 from quaestor_actors.web.observations import HostFollower
 from quaestor_actors.web.overview import (
     Document,
-    HostPart,
-    difference,
+    HostOverview,
+    build_host_overview,
+    build_overview,
+    diff_overviews,
     has_same_state,
-    host_part,
-    overview_of,
 )
 
-PAUSE_S = 0.03
+MIN_REQUEST_INTERVAL_S = 0.03
 """The least time between two requests to a host. Changes within it come together."""
 LINGER_S = 15.0
-"""The feed goes on for so long without clients, because a page that is hidden or reloaded soon asks again."""
+"""The seconds for which the feed continues without clients: a page that is hidden or reloaded soon asks again."""
 
-_numbers = count()
+_snapshot_numbers = count()
 
 
-class Snapshot:
+class OverviewSnapshot:
     """The overview at one moment. Clients share the work of encoding it."""
 
     def __init__(self, document: Document) -> None:
         """Take the document, which nothing changes afterwards."""
         self.document = document
-        self._number = next(_numbers)
-        self._differences: dict[int, str] = {}
+        self._number = next(_snapshot_numbers)
+        self._encoded_diffs: dict[int, str] = {}
 
-    def since(self, before: Snapshot, head: Document) -> str:
+    def encode_diff_since(self, before: OverviewSnapshot, head: Document) -> str:
         """Return the difference to an earlier snapshot as JSON, after the fields of `head`."""
         number = before._number
-        if number not in self._differences:
-            found = {**head, **difference(before.document, self.document)}
-            self._differences[number] = json.dumps(found, separators=(",", ":"))
-        return self._differences[number]
+        if number not in self._encoded_diffs:
+            found = {**head, **diff_overviews(before.document, self.document)}
+            self._encoded_diffs[number] = json.dumps(found, separators=(",", ":"))
+        return self._encoded_diffs[number]
 
 
 class OverviewFeed:
@@ -54,72 +54,74 @@ class OverviewFeed:
     def __init__(self, directory: Path, hosts: Sequence[str]) -> None:
         """Take the cluster's runtime directory, and the names of its hosts; on one machine one empty name."""
         self._directory, self._hosts = directory, hosts
-        self._own = ""
-        self._clients = 0
-        self._over: threading.Event | None = None
-        """Ends the present threads; None: there are none."""
-        self._ending: asyncio.TimerHandle | None = None
-        self._parts: dict[str, HostPart] = {}
-        self._snapshot: Snapshot | None = None
-        self._news = asyncio.Event()
+        self._own_host = ""
+        self._client_count = 0
+        self._stop_event: threading.Event | None = None
+        """The event that stops the current threads; None: there are none."""
+        self._linger_timer: asyncio.TimerHandle | None = None
+        self._parts_by_host: dict[str, HostOverview] = {}
+        self._snapshot: OverviewSnapshot | None = None
+        self._snapshot_changed = asyncio.Event()
 
     @asynccontextmanager
-    async def joined(self) -> AsyncIterator[None]:
+    async def subscribe(self) -> AsyncIterator[None]:
         """Follow the hosts for one more client.
 
         Raises:
-            NotRunningError: the cluster has ended.
+            NotRunningError: the cluster has stopped.
         """
-        if self._ending is not None:
-            self._ending.cancel()
-        if self._over is None:
-            self._start()
-        self._clients += 1
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+        if self._stop_event is None:
+            self._start_following()
+        self._client_count += 1
         try:
             yield
         finally:
-            self._clients -= 1
-            if not self._clients:
-                self._ending = asyncio.get_running_loop().call_later(LINGER_S, self._stop)
+            self._client_count -= 1
+            if not self._client_count:
+                self._linger_timer = asyncio.get_running_loop().call_later(LINGER_S, self._stop_following)
 
-    async def after(self, known: Snapshot | None) -> Snapshot:
+    async def wait_for_next_snapshot(self, previous: OverviewSnapshot | None) -> OverviewSnapshot:
         """Wait for another snapshot than this one. There is one every few seconds, whether hosts answer or not."""
-        while self._snapshot is None or self._snapshot is known:
-            await self._news.wait()
+        while self._snapshot is None or self._snapshot is previous:
+            await self._snapshot_changed.wait()
         return self._snapshot
 
-    def _start(self) -> None:
-        self._own, loop = own_host(self._directory), asyncio.get_running_loop()
-        self._over = threading.Event()
+    def _start_following(self) -> None:
+        self._own_host, loop = read_own_host_name(self._directory), asyncio.get_running_loop()
+        self._stop_event = threading.Event()
         for name in self._hosts:
-            follower = HostFollower(self._directory, name, is_own=name == self._own)
-            threading.Thread(target=self._follow, args=(follower, loop, self._over), daemon=True).start()
+            follower = HostFollower(self._directory, name, is_own=name == self._own_host)
+            threading.Thread(target=self._follow_host, args=(follower, loop, self._stop_event), daemon=True).start()
 
-    def _stop(self) -> None:
-        if self._over is not None:
-            self._over.set()
-        self._over, self._snapshot, self._parts = None, None, {}
+    def _stop_following(self) -> None:
+        if self._stop_event is not None:
+            self._stop_event.set()
+        self._stop_event, self._snapshot, self._parts_by_host = None, None, {}
 
-    def _follow(self, follower: HostFollower, loop: asyncio.AbstractEventLoop, over: threading.Event) -> None:
+    def _follow_host(
+        self, follower: HostFollower, loop: asyncio.AbstractEventLoop, stop_event: threading.Event
+    ) -> None:
         part = None
         try:
-            while not over.is_set():
-                part = host_part(follower.next(), time.time(), part)
-                loop.call_soon_threadsafe(self._take, part, over)
-                over.wait(PAUSE_S)
+            while not stop_event.is_set():
+                part = build_host_overview(follower.wait_for_update(), time.time(), part)
+                loop.call_soon_threadsafe(self._update_host_part, part, stop_event)
+                stop_event.wait(MIN_REQUEST_INTERVAL_S)
         except Exception as error:  # noqa: BLE001 - it ends the actor, and the root gets the reason
             if not loop.is_closed():
                 context = {"message": "a host cannot be followed", "exception": error, "task": None}
                 loop.call_soon_threadsafe(loop.call_exception_handler, context)
 
-    def _take(self, part: HostPart, over: threading.Event) -> None:
-        if over.is_set():
+    def _update_host_part(self, part: HostOverview, stop_event: threading.Event) -> None:
+        if stop_event.is_set():
             return
         name = part.seen.view.name
-        before, self._parts[name] = self._parts.get(name), part
+        before, self._parts_by_host[name] = self._parts_by_host.get(name), part
         # Measurements of other hosts wait for the next one of this host. So all numbers on a page change together.
-        may_wait = name != self._own and before is not None and has_same_state(before.seen, part.seen)
-        if len(self._parts) == len(self._hosts) and not may_wait:
-            self._snapshot = Snapshot(overview_of([self._parts[each] for each in self._hosts]))
-            self._news.set()
-            self._news = asyncio.Event()
+        may_wait = name != self._own_host and before is not None and has_same_state(before.seen, part.seen)
+        if len(self._parts_by_host) == len(self._hosts) and not may_wait:
+            self._snapshot = OverviewSnapshot(build_overview([self._parts_by_host[each] for each in self._hosts]))
+            self._snapshot_changed.set()
+            self._snapshot_changed = asyncio.Event()

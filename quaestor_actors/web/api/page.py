@@ -12,13 +12,13 @@ from starlette.routing import Route
 from quaestor_actors.util import running_code
 
 _MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_POLICY = (
+_CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
-"""The browser loads nothing from elsewhere, refuses to turn a text into markup, and shows the page in no frame."""
+"""The policy under which a browser loads nothing foreign, turns no text into markup, and never frames the page."""
 _HEADERS = {
-    "Content-Security-Policy": _POLICY,
+    "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
     "Cross-Origin-Opener-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
@@ -26,13 +26,13 @@ _HEADERS = {
 }
 
 
-def page_routes() -> list[Route]:
+def build_page_routes() -> list[Route]:
     """Return a route for each file."""
     files = {Path(name): content for name, content in running_code.read_files("web/page").items()}
-    return [_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPES]
+    return [_build_file_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPES]
 
 
-def _route(path: Path, content: bytes) -> Route:
+def _build_file_route(path: Path, content: bytes) -> Route:
     headers = {**_HEADERS, "ETag": f'"{blake2b(content, digest_size=12).hexdigest()}"'}
 
     async def send(request: Request) -> Response:

@@ -1,4 +1,4 @@
-"""The rights of a token for some agents: the requests that it may send, and the way of every answer to it."""
+"""The rights of a token that is limited to some agents: the requests it may send, and the filter for its answers."""
 
 from __future__ import annotations
 
@@ -15,113 +15,119 @@ from starlette.responses import Response
 
 from quaestor_actors.core.access.api_access import ApiToken, Permission, may_select, narrow_selectors
 from quaestor_actors.core.access.limited_answers import FILTERED_SCHEMAS, AnswerFilter
-from quaestor_actors.core.hosts.selector import spelled
+from quaestor_actors.core.hosts.selector import match_spelling
 from quaestor_actors.errors import ConflictError, NotRunningError
-from quaestor_actors.operations.queries.events_of_hosts import agents_with_events
-from quaestor_actors.operations.queries.hosts import ask_status
-from quaestor_actors.operations.queries.records import logs_in
+from quaestor_actors.operations.queries.events_of_hosts import list_agents_with_events
+from quaestor_actors.operations.queries.hosts import fetch_host_views
+from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.web.api.documents import DocumentResponse, json_response
-from quaestor_actors.web.api.operations import Asked, Operation, Piece, Stream
+from quaestor_actors.web.api.documents import DocumentResponse, build_json_response
+from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, StreamChunk, StreamResult
 
 
-def check_request(operation: Operation, token: ApiToken, named: Sequence[str], hosts: Sequence[str]) -> None:
-    """Refuse a request that a token for some agents may not send. The refusal does not depend on the agents that exist.
+def check_token_rights(
+    operation: ApiOperation, token: ApiToken, selectors: Sequence[str], hosts: Sequence[str]
+) -> None:
+    """Refuse a request that a limited token may not send. The refusal does not depend on the agents that exist.
 
     Args:
-        operation: of the request.
-        token: the client's.
-        named: the members or agents that the request names.
+        operation: the requested operation.
+        token: the client's token.
+        selectors: the members or agents that the request names.
         hosts: the names of the cluster's hosts.
     """
-    if not token.agents or operation.is_for_all:
+    if not token.agents or operation.is_cluster_independent:
         return
     is_change = operation.permission is Permission.OPERATE
     # A change that names no members concerns the whole cluster.
-    is_open = operation.schema in FILTERED_SCHEMAS and (bool(named) or not is_change)
-    if not is_open or not all(may_select(token, each, hosts, may_be_all=operation.has_selectors) for each in named):
-        raise _refusal(token)
+    is_permitted = operation.schema in FILTERED_SCHEMAS and (bool(selectors) or not is_change)
+    if not is_permitted or not all(
+        may_select(token, each, hosts, may_be_all=operation.has_selectors) for each in selectors
+    ):
+        raise _build_forbidden_error(token)
 
 
-def select_running(asked: Asked) -> tuple[str, ...]:
+def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
     """Return the selectors of a request, with the token's agents that have members in place of `all` or none.
 
     Raises:
-        ConflictError: it has no such agent.
-        NotRunningError: the cluster has ended, or does not answer.
+        ConflictError: no agent of the token has a member.
+        NotRunningError: the cluster has stopped, or does not answer.
     """
 
-    def running(host: str | None) -> list[str]:
-        trees = (each.tree for name, each in ask_status(asked.directory).items() if host in {None, name})
+    def list_running_agents(host: str | None) -> list[str]:
+        trees = (each.tree for name, each in fetch_host_views(api_request.directory).items() if host in {None, name})
         return [member.member.rpartition("/")[0] for tree in trees if tree is not None for member in tree.members]
 
-    found = narrow_selectors(asked.token, asked.selectors, asked.hosts, running)
-    if asked.token.agents and not found:
-        raise ConflictError(f"no agent of the token {asked.token.name} has a member there")
+    found = narrow_selectors(api_request.token, api_request.selectors, api_request.hosts, list_running_agents)
+    if api_request.token.agents and not found:
+        raise ConflictError(f"no agent of the token {api_request.token.name} has a member there")
     return found
 
 
-def select_recorded(asked: Asked) -> tuple[str, ...]:
+def resolve_recorded_selectors(api_request: ApiRequest) -> tuple[str, ...]:
     """Return the selectors of a request, with all of the token's agents in place of `all` or none.
 
     So `lines` counts only their records, and the records of others are not read in vain.
     """
 
-    def agents(_host: str | None) -> list[str]:
-        names = _collect_names(asked.directory)
-        return [spelled(each, names) for each in asked.token.agents]
+    def list_token_agents(_host: str | None) -> list[str]:
+        names = _collect_names(api_request.directory)
+        return [match_spelling(each, names) for each in api_request.token.agents]
 
-    return narrow_selectors(asked.token, asked.selectors, asked.hosts, agents)
+    return narrow_selectors(api_request.token, api_request.selectors, api_request.hosts, list_token_agents)
 
 
 @overload
-async def limit_answer(asked: Asked, schema: str, answer: Response) -> Response: ...
+async def filter_response(api_request: ApiRequest, schema: str, answer: Response) -> Response: ...
 @overload
-async def limit_answer(asked: Asked, schema: str, answer: Stream) -> Stream: ...
-async def limit_answer(asked: Asked, schema: str, answer: Response | Stream) -> Response | Stream:
+async def filter_response(api_request: ApiRequest, schema: str, answer: StreamResult) -> StreamResult: ...
+async def filter_response(
+    api_request: ApiRequest, schema: str, answer: Response | StreamResult
+) -> Response | StreamResult:
     """Return the part of an answer that the token may see.
 
     Raises:
         HTTPException: it may see nothing of it.
     """
-    if not asked.token.agents:
+    if not api_request.token.agents:
         return answer
-    limited = AnswerFilter(asked.token.agents, partial(_collect_names, asked.directory))
-    if isinstance(answer, Stream):
-        return Stream(_limit_pieces(limited, schema, answer.pieces))
+    answer_filter = AnswerFilter(api_request.token.agents, partial(_collect_names, api_request.directory))
+    if isinstance(answer, StreamResult):
+        return StreamResult(_filter_chunks(answer_filter, schema, answer.chunks))
     if isinstance(answer, DocumentResponse):
-        for document in await run_in_threadpool(limited.apply, schema, [answer.document]):
-            return json_response(document, answer.status_code)
-    raise _refusal(asked.token)
+        for document in await run_in_threadpool(answer_filter.apply, schema, [answer.document]):
+            return build_json_response(document, answer.status_code)
+    raise _build_forbidden_error(api_request.token)
 
 
-async def _limit_pieces(
-    limited: AnswerFilter, schema: str, pieces: AsyncGenerator[Piece, None]
-) -> AsyncGenerator[Piece, None]:
-    def limit(lines: str) -> str:
-        shown = limited.apply(schema, map(json.loads, lines.splitlines()))
-        return "".join([f"{json.dumps(each)}\n" for each in shown])
+async def _filter_chunks(
+    answer_filter: AnswerFilter, schema: str, chunks: AsyncGenerator[StreamChunk, None]
+) -> AsyncGenerator[StreamChunk, None]:
+    def filter_lines(lines: str) -> str:
+        permitted = answer_filter.apply(schema, map(json.loads, lines.splitlines()))
+        return "".join([f"{json.dumps(each)}\n" for each in permitted])
 
-    async with aclosing(pieces):
-        async for piece in pieces:
-            yield await run_in_threadpool(limit, piece) if piece and isinstance(piece, str) else piece
+    async with aclosing(chunks):
+        async for chunk in chunks:
+            yield await run_in_threadpool(filter_lines, chunk) if chunk and isinstance(chunk, str) else chunk
 
 
-def _refusal(token: ApiToken) -> HTTPException:
+def _build_forbidden_error(token: ApiToken) -> HTTPException:
     return HTTPException(403, f"the token {token.name} is only for {', '.join(token.agents)}")
 
 
 @cache
-def _seen_names(_directory: Path) -> set[str]:
+def _get_name_cache(_directory: Path) -> set[str]:
     return set()
 
 
 def _collect_names(directory: Path) -> frozenset[str]:
     """Return the names of all agents and of users' actors, also of removed ones: old events may name them."""
-    names = _seen_names(directory)
+    names = _get_name_cache(directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):
-        for tree in filter(None, (host.tree for host in ask_status(directory).values())):
+        for tree in filter(None, (host.tree for host in fetch_host_views(directory).values())):
             places = () if tree.coordination is None else tree.coordination.places
             names.update(
                 [each.agent for each in tree.agents],
@@ -129,5 +135,5 @@ def _collect_names(directory: Path) -> frozenset[str]:
                 [each.name.removeprefix("actor/") for each in tree.actors if each.name.startswith("actor/")],
             )
     with suppress(UnresponsiveError):
-        names.update(agents_with_events(logs_in(directory)))
+        names.update(list_agents_with_events(require_log_directory(directory)))
     return frozenset(names)

@@ -15,30 +15,36 @@ from starlette.concurrency import run_in_threadpool
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from quaestor_actors.actors.messages.api import StartApi
-from quaestor_actors.actors.messages.observer import Surroundings
-from quaestor_actors.adapters.connections.tls import server_context
-from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
-from quaestor_actors.adapters.machine.user_name import user_name
-from quaestor_actors.core.access.api_access import ApiToken, Permission, own_token, token_of, tokens_in
+from quaestor_actors.actors.messages.observer import HostFacts
+from quaestor_actors.adapters.connections.tls import load_server_context
+from quaestor_actors.adapters.machine.file_watch import FileSignature, read_file_signature
+from quaestor_actors.adapters.machine.user_name import find_user_name
+from quaestor_actors.core.access.api_access import (
+    ApiToken,
+    Permission,
+    build_api_token,
+    derive_cookie_token,
+    parse_tokens,
+)
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.hosts import Way, ask_through
+from quaestor_actors.operations.queries.hosts import RootSender, set_root_sender
 from quaestor_actors.transport import settings
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.ports import addresses_of, is_taken, taken
-from quaestor_actors.util.secret_file import REPLACED, load_secret
-from quaestor_actors.web.api.app import application
-from quaestor_actors.web.observations import surroundings_in
+from quaestor_actors.util.ports import describe_taken_port, is_taken, resolve_addresses
+from quaestor_actors.util.secret_file import REPLACED_FILE_RULES, load_secret
+from quaestor_actors.web.api.app import build_application
+from quaestor_actors.web.observations import collect_host_facts
 
-MOST_CLIENTS = 500
-"""At the same time. A process may usually open 1,024 files."""
+MAX_CLIENTS = 500
+"""The maximum number of simultaneous clients. A process may usually open 1,024 files."""
 BACKLOG = 128
-"""Connections that wait to be accepted."""
-REQUEST_S = 20.0
+"""The number of connections that may wait to be accepted."""
+REQUEST_TIMEOUT_S = 20.0
 """The time in which a whole request must arrive."""
-UNREAD_MS = 60_000
-"""A client that takes nothing for so long has gone, or hangs."""
+SEND_TIMEOUT_MS = 60_000
+"""The milliseconds after which a client that reads nothing counts as gone, or hanging."""
 
 _log = logging.getLogger("api")
 
@@ -46,24 +52,26 @@ _log = logging.getLogger("api")
 class ApiServer:
     """Answers programs over HTTP. Its coroutines run on the loop."""
 
-    def __init__(self, start: StartApi, *, ask: Way) -> None:
-        """Listen on nothing yet.
+    def __init__(self, start: StartApi, *, ask: RootSender) -> None:
+        """Prepare the server, without listening yet.
 
         Args:
             start: the first message of the actor.
-            ask: the way to the root.
+            ask: sends requests to the root.
         """
         spec = self._spec = start.spec
         self.url = spec.url
         self._directory = start.directory
-        self._own = token_of(user_name(), own_token(settings.current().cookie), Permission.OPERATE)
+        self._own_token = build_api_token(
+            find_user_name(), derive_cookie_token(settings.get_settings().cookie), Permission.OPERATE
+        )
         self._tokens: tuple[ApiToken, ...] = ()
-        self._read_as: Signature = ("", 0, 0, 0, 0, 0)
-        """The signature of their file when it was read. At first, that of no file."""
-        ask_through(ask)
+        self._tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
+        """The signature of the token file when it was last read. At first, a value that no file has."""
+        set_root_sender(ask)
         names = ("localhost", socket.gethostname(), spec.host, *spec.host_names)
-        self._app = application(start, tokens=self._valid_tokens, names=names)
-        self._server: _Server | None = None
+        self._app = build_application(start, tokens=self._load_valid_tokens, host_names=names)
+        self._server: _UvicornServer | None = None
 
     async def start(self) -> None:
         """Listen.
@@ -74,14 +82,14 @@ class ApiServer:
         """
         spec = self._spec
         if is_taken(spec.host, spec.port):
-            raise ConflictError(taken("the API's", "api", spec.host, spec.port))
+            raise ConflictError(describe_taken_port("the API's", "api", spec.host, spec.port))
         # The file may not answer any more at the first request.
-        self._valid_tokens()
+        self._load_valid_tokens()
         # No lifespan: nothing of the application has to be opened or closed.
         config = uvicorn.Config(
             self._app,
             loop="none",
-            http=_Connection,
+            http=_LimitedHttpProtocol,
             backlog=BACKLOG,
             ws="none",
             lifespan="off",
@@ -93,113 +101,113 @@ class ApiServer:
         )
         config.load()
         if spec.certificate and spec.private_key_file:
-            config.ssl = server_context(spec.certificate, spec.private_key_file)
-        self._server = _Server(config, _sockets(spec))
+            config.ssl = load_server_context(spec.certificate, spec.private_key_file)
+        self._server = _UvicornServer(config, _open_listening_sockets(spec))
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(partial(_loop_failed, loop.get_exception_handler()))
-        self._server.begin()
+        loop.set_exception_handler(partial(_handle_loop_exception, loop.get_exception_handler()))
+        self._server.start_serving()
 
     async def stop(self) -> None:
         """Answer no more requests."""
         if self._server is not None:
-            await self._server.end()
+            await self._server.stop_serving()
 
-    async def surroundings(self) -> Surroundings:
+    async def collect_host_facts(self) -> HostFacts:
         """Return the facts about this host that its tree does not know."""
-        return await run_in_threadpool(surroundings_in, self._directory)
+        return await run_in_threadpool(collect_host_facts, self._directory)
 
-    def _valid_tokens(self) -> tuple[ApiToken, ...]:
-        """Return the tokens, and read their file again after it has changed. An unusable file opens no door."""
+    def _load_valid_tokens(self) -> tuple[ApiToken, ...]:
+        """Return the tokens, and read their file again after it has changed. An unusable file grants no access."""
         if self._spec.tokens_file is None:
-            return (self._own,)
+            return (self._own_token,)
         path = Path(self._spec.tokens_file)
-        signature = signature_of(path)
-        if signature != self._read_as:
-            self._read_as, self._tokens = signature, ()
+        signature = read_file_signature(path)
+        if signature != self._tokens_file_signature:
+            self._tokens_file_signature, self._tokens = signature, ()
             try:
-                self._tokens = tokens_in(load_secret(path, REPLACED))
+                self._tokens = parse_tokens(load_secret(path, REPLACED_FILE_RULES))
             except (OSError, ValueError) as error:
                 if isinstance(error, UnresponsiveError):
                     # The next request tries again.
-                    self._read_as = None
+                    self._tokens_file_signature = None
                 _log.error("no token in %s is valid: %s", path, error)
-        return (self._own, *self._tokens)
+        return (self._own_token, *self._tokens)
 
 
-def _loop_failed(crash: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Log the failure of a connection. Otherwise a client could end this process, and the streams of all others."""
     if "future" in context or "task" in context:
-        crash(loop, context)
+        crash_handler(loop, context)
     else:
         _log.error("%s: %s", context["message"], context.get("exception"))
 
 
-class _Connection(H11Protocol):
-    """Has limits that uvicorn lacks: of the number of clients, and of the time in which a request must arrive."""
+class _LimitedHttpProtocol(H11Protocol):
+    """Uvicorn's HTTP protocol with limits on the number of clients, and on the time in which a request must arrive."""
 
     _deadline: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
-        if len(self.connections) > MOST_CLIENTS:
+        if len(self.connections) > MAX_CLIENTS:
             transport.abort()
         else:
-            self._await_request()
+            self._update_request_deadline()
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        self._await_request()
+        self._update_request_deadline()
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._forget_deadline()
+        self._cancel_deadline()
 
-    def _await_request(self) -> None:
+    def _update_request_deadline(self) -> None:
         if self.conn.their_state not in {h11.IDLE, h11.SEND_BODY}:
-            self._forget_deadline()
+            self._cancel_deadline()
         elif self._deadline is None:
-            self._deadline = self.loop.call_later(REQUEST_S, self.transport.abort)
+            self._deadline = self.loop.call_later(REQUEST_TIMEOUT_S, self.transport.abort)
 
-    def _forget_deadline(self) -> None:
+    def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
 
 
-class _Server(uvicorn.Server):
-    """Uvicorn's server, without the look at the clock ten times a second."""
+class _UvicornServer(uvicorn.Server):
+    """Uvicorn's server, without polling the clock ten times a second."""
 
     def __init__(self, config: uvicorn.Config, sockets: list[socket.socket]) -> None:
         super().__init__(config)
-        self._sockets = sockets
-        self._is_over = asyncio.Event()
+        self._open_listening_sockets = sockets
+        self._stop_event = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
-    def begin(self) -> None:
-        self._task = asyncio.create_task(self.serve(self._sockets))
+    def start_serving(self) -> None:
+        self._task = asyncio.create_task(self.serve(self._open_listening_sockets))
 
     async def main_loop(self) -> None:
-        await self._is_over.wait()
+        await self._stop_event.wait()
 
-    async def end(self) -> None:
+    async def stop_serving(self) -> None:
         for connection in list(self.server_state.connections):
             # A stream ends as if its client had gone. Otherwise it would be cancelled, and uvicorn would log that.
             connection.transport.close()
         self.force_exit = True
-        self._is_over.set()
+        self._stop_event.set()
         if self._task is not None:
             await self._task
 
 
-def _sockets(spec: ApiSpec) -> list[socket.socket]:
+def _open_listening_sockets(spec: ApiSpec) -> list[socket.socket]:
     """Return listening sockets on all addresses of the host."""
     opened: list[socket.socket] = []
     try:
-        for family, address in addresses_of(spec.host):
+        for family, address in resolve_addresses(spec.host):
             opened.append(socket.create_server((address, spec.port), family=family))
             # Each connection inherits them.
             opened[-1].setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            opened[-1].setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNREAD_MS)
+            opened[-1].setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SEND_TIMEOUT_MS)
     except OSError as error:
         for each in opened:
             each.close()

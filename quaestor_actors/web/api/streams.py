@@ -19,46 +19,58 @@ from starlette.concurrency import iterate_in_threadpool, run_in_threadpool
 from starlette.exceptions import HTTPException
 from starlette.responses import Response, StreamingResponse
 
-from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChanges
+from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChangeDispatcher
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.operations.periods import Period, period_of, typed_moment
-from quaestor_actors.operations.queries.events_of_hosts import EVENTS, EventsOfHosts
+from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, ClusterEventReader
 from quaestor_actors.operations.queries.output_of_hosts import (
-    FEW_LINES,
-    LINES,
-    Lines,
-    OutputOfHosts,
-    documents,
-    usual_count,
+    DEFAULT_LINE_COUNT,
+    UNSELECTED_LINE_COUNT,
+    ClusterOutputReader,
+    OutputLines,
+    choose_default_line_count,
+    encode_json_lines,
 )
-from quaestor_actors.operations.queries.records import POLL_S, logs_in, records_in
-from quaestor_actors.operations.remarks import collected_remarks, remark
-from quaestor_actors.operations.views.events import HostEvent, host_events_listing
-from quaestor_actors.operations.views.listing import document_of
+from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, open_host_records, require_log_directory
+from quaestor_actors.operations.remarks import collect_remarks, emit_remark
+from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
+from quaestor_actors.operations.views.listing import resolve_document
 from quaestor_actors.util import bounded
-from quaestor_actors.web.api.followers import PAUSE_S, EventFeed, OutputElsewhere, events_in
-from quaestor_actors.web.api.masked_output import OutputMask
-from quaestor_actors.web.api.operations import JSON, Asked, Operation, Parameter, Piece, Place, Stream, truth
-from quaestor_actors.web.api.received_events import ReceivedEvents, received_events
-from quaestor_actors.web.api.rights import select_recorded
+from quaestor_actors.web.api.followers import MIN_READ_INTERVAL_S, EventFeed, RemoteOutputPoller, open_cluster_events
+from quaestor_actors.web.api.masked_output import OutputMasker
+from quaestor_actors.web.api.operations import (
+    JSON_MEDIA_TYPE,
+    ApiOperation,
+    ApiParameter,
+    ApiRequest,
+    ResumePoint,
+    StreamChunk,
+    StreamResult,
+    parse_boolean,
+)
+from quaestor_actors.web.api.received_events import ReceivedEvents, parse_received_events
+from quaestor_actors.web.api.rights import resolve_recorded_selectors
 
 KEEP_ALIVE_S = 15.0
-"""A stream never rests longer than this, because proxies close silent connections."""
-MOST_EVENTS = 5_000
-"""In one answer."""
-LONGEST_LINE = 1 << 18
-"""In bytes. A longer line is sent in parts."""
-_LONGEST_PLACE = 1 << 20
-"""In bytes, of what a client says that it has got."""
-_AT_ONCE = 65536
-"""Characters. One piece for each line would take most of the time."""
-_RETRY_MS = 1000
-"""A browser comes back after this time, instead of some seconds."""
-_PROGRAMS, _BROWSERS = "application/x-ndjson", "text/event-stream"
-STREAM_TYPES = (_PROGRAMS, _BROWSERS)
+"""The longest silence of a stream, in seconds, because proxies close silent connections."""
+MAX_EVENTS = 5_000
+"""The maximum number of events in one response."""
+MAX_LINE_BYTES = 1 << 18
+"""The length in bytes above which a line is sent in parts."""
+_MAX_RESUME_POINT_BYTES = 1 << 20
+"""The maximum size of the resume point that a client sends, after decompression."""
+_CHUNK_CHARS = 65536
+"""The number of characters collected for one chunk. A chunk for each line would take most of the time."""
+_BROWSER_RETRY_MS = 1000
+"""The milliseconds after which a browser reconnects, instead of its default of some seconds."""
+_NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE = "application/x-ndjson", "text/event-stream"
+STREAM_MEDIA_TYPES = (_NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE)
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-"""The second one keeps nginx from collecting the stream: https://nginx.org/en/docs/http/ngx_http_proxy_module.html"""
+"""The headers of a stream.
+
+The second one keeps nginx from buffering it: https://nginx.org/en/docs/http/ngx_http_proxy_module.html
+"""
 
 T = TypeVar("T")
 
@@ -66,239 +78,257 @@ _log = logging.getLogger("api")
 
 
 @cache
-def _changes() -> FileChanges:
-    return FileChanges()
+def _get_file_changes() -> FileChangeDispatcher:
+    return FileChangeDispatcher()
 
 
 @cache
-def _feed(directory: Path) -> EventFeed:
-    return EventFeed(directory, _changes())
+def _get_event_feed(directory: Path) -> EventFeed:
+    return EventFeed(directory, _get_file_changes())
 
 
 @cache
-def _elsewhere(directory: Path) -> OutputElsewhere:
-    return OutputElsewhere(directory)
+def _get_remote_output_poller(directory: Path) -> RemoteOutputPoller:
+    return RemoteOutputPoller(directory)
 
 
 # Events
 
 
-async def events(asked: Asked) -> Any:
-    """Return what has happened, or send it as it comes."""
-    period, count = _period(asked), asked.values["lines"]
+async def handle_events(api_request: ApiRequest) -> Any:
+    """Return the recorded events, or stream them as they happen."""
+    period, count = _parse_period(api_request), api_request.values["lines"]
     if count is None:
-        count = MOST_EVENTS if period else EVENTS
-    count = min(count, MOST_EVENTS)
-    if asked.values["follow"]:
-        known = _place(asked, received_events)
-        return Stream(_followed_events(asked, period, count, known))
-    source = await run_in_threadpool(_open_events, asked)
-    found = await run_in_threadpool(_newest, source, period, count)
-    return document_of(host_events_listing(found, cluster=asked.directory.name))
+        count = MAX_EVENTS if period else DEFAULT_EVENT_COUNT
+    count = min(count, MAX_EVENTS)
+    if api_request.values["follow"]:
+        known = _parse_resume_point(api_request, parse_received_events)
+        return StreamResult(_stream_events(api_request, period, count, known))
+    source = await run_in_threadpool(_open_events, api_request)
+    found = await run_in_threadpool(_read_newest_events, source, period, count)
+    return resolve_document(build_host_events_listing(found, cluster=api_request.directory.name))
 
 
-async def _followed_events(
-    asked: Asked, period: Period, count: int, received: ReceivedEvents | None
-) -> AsyncGenerator[Piece, None]:
-    cluster = asked.directory.name
-    feed = _feed(asked.directory)
-    async with feed.joined():
-        source = await run_in_threadpool(_open_events, asked)
+async def _stream_events(
+    api_request: ApiRequest, period: Period, count: int, received: ReceivedEvents | None
+) -> AsyncGenerator[StreamChunk, None]:
+    cluster = api_request.directory.name
+    feed = _get_event_feed(api_request.directory)
+    async with feed.subscribe():
+        source = await run_in_threadpool(_open_events, api_request)
         while True:
-            number = feed.end
+            number = feed.next_batch_number
             if received is None:
-                received = feed.received.copy()
-                yield await run_in_threadpool(_newest_lines, source, period, count, cluster, received.note)
+                received = feed.received_events.copy()
+                yield await run_in_threadpool(
+                    _encode_newest_events, source, period, count, cluster, received.record_all
+                )
             else:
-                # The client comes back, or was too slow for the feed.
+                # The client has reconnected, or was too slow for the feed.
                 since = Period(since=min(received.since.values(), default=0.0))
-                yield await run_in_threadpool(_newest_lines, source, since, MOST_EVENTS, cluster, received.missed)
-            yield Place(received.text())
-            while (batches := await feed.after(number, KEEP_ALIVE_S)) is not None:
+                yield await run_in_threadpool(
+                    _encode_newest_events, source, since, MAX_EVENTS, cluster, received.add_missed
+                )
+            yield ResumePoint(received.to_text())
+            while (batches := await feed.wait_for_batches(number, KEEP_ALIVE_S)) is not None:
                 number += len(batches)
-                new = received.add(one for batch in batches for one in batch.events)
+                new = received.add_new(one for batch in batches for one in batch.events)
                 for batch in batches:
-                    received.move_on(batch.complete_until)
-                if lines := _event_lines([one for one in new if source.selects(one)], cluster):
+                    received.forget_before(batch.complete_until)
+                if lines := _encode_events([one for one in new if source.is_selected(one)], cluster):
                     yield lines
-                    yield Place(received.text())
+                    yield ResumePoint(received.to_text())
                 else:
                     yield ""
 
 
-def _open_events(asked: Asked) -> EventsOfHosts:
-    return events_in(asked.directory, select_recorded(asked))
+def _open_events(api_request: ApiRequest) -> ClusterEventReader:
+    return open_cluster_events(api_request.directory, resolve_recorded_selectors(api_request))
 
 
-def _newest(source: EventsOfHosts, period: Period, count: int) -> list[HostEvent]:
-    found = source.newest(period, count)
-    for note in source.notes:
-        remark(note)
+def _read_newest_events(source: ClusterEventReader, period: Period, count: int) -> list[HostEvent]:
+    found = source.read_newest(period, count)
+    for warning in source.warnings:
+        emit_remark(warning)
     return found
 
 
-def _newest_lines(
-    source: EventsOfHosts, period: Period, count: int, cluster: str, new: Callable[[list[HostEvent]], list[HostEvent]]
+def _encode_newest_events(
+    source: ClusterEventReader,
+    period: Period,
+    count: int,
+    cluster: str,
+    select_new: Callable[[list[HostEvent]], list[HostEvent]],
 ) -> str:
-    with collected_remarks() as remarks:
-        found = new(_newest(source, period, count))
-    return _event_lines(found, cluster, remarks)
+    with collect_remarks() as remarks:
+        found = select_new(_read_newest_events(source, period, count))
+    return _encode_events(found, cluster, remarks)
 
 
-def _event_lines(found: Iterable[HostEvent], cluster: str, remarks: Iterable[str] = ()) -> str:
+def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[str] = ()) -> str:
     """Return a document for each event, like `quaestor events --follow -o json`."""
-    documents = [dict(document_of(host_events_listing([one], cluster=cluster))) for one in found]
+    documents = [dict(resolve_document(build_host_events_listing([one], cluster=cluster))) for one in found]
     if remarks:
-        documents.insert(0, {**document_of(host_events_listing([], cluster=cluster)), "remarks": list(remarks)})
+        documents.insert(
+            0, {**resolve_document(build_host_events_listing([], cluster=cluster)), "remarks": list(remarks)}
+        )
     return "".join([f"{json.dumps(document)}\n" for document in documents])
 
 
 # Output
 
 
-def logs(asked: Asked) -> Stream:
-    """Send the output of members: the last lines, or also those that come."""
-    period, count = _period(asked), asked.values["lines"]
-    selectors = select_recorded(asked)
+def handle_logs(api_request: ApiRequest) -> StreamResult:
+    """Stream the output of members: the last lines, and with `follow` also the new ones."""
+    period, count = _parse_period(api_request), api_request.values["lines"]
+    selectors = resolve_recorded_selectors(api_request)
     if count is None:
-        count = usual_count(selectors, period)
-    known = _place(asked, _positions) if asked.values["follow"] else None
-    return Stream(_output(asked, selectors, period, count, known))
+        count = choose_default_line_count(selectors, period)
+    known = _parse_resume_point(api_request, _decode_positions) if api_request.values["follow"] else None
+    return StreamResult(_stream_output(api_request, selectors, period, count, known))
 
 
-async def _output(
-    asked: Asked,
+async def _stream_output(
+    api_request: ApiRequest,
     selectors: Sequence[str],
     period: Period,
     count: int | None,
     known: Mapping[str, OutputPosition] | None,
-) -> AsyncGenerator[Piece, None]:
-    is_followed = asked.values["follow"]
+) -> AsyncGenerator[StreamChunk, None]:
+    is_following = api_request.values["follow"]
 
-    def newest() -> tuple[OutputOfHosts, Iterable[Lines], list[str]]:
-        records = records_in(asked.directory)
-        with collected_remarks() as remarks:
-            output = OutputOfHosts(
+    def read_newest_output() -> tuple[ClusterOutputReader, Iterable[OutputLines], list[str]]:
+        records = open_host_records(api_request.directory)
+        with collect_remarks() as remarks:
+            output = ClusterOutputReader(
                 log_directory,
                 records,
                 selectors,
                 count=count,
                 period=period,
                 positions=known,
-                optional={*selectors} - {*asked.selectors},
+                optional_selectors={*selectors} - {*api_request.selectors},
             )
-            found = output.newest(has_times=True, is_followed=is_followed, longest_line=LONGEST_LINE)
+            found = output.read_newest(has_times=True, is_following=is_following, max_line_bytes=MAX_LINE_BYTES)
             return output, found, remarks
 
-    log_directory = await run_in_threadpool(logs_in, asked.directory)
-    output, found, remarks = await run_in_threadpool(newest)
-    mask = OutputMask(asked.directory, longest_line=LONGEST_LINE, is_followed=is_followed)
-    yield _remark_lines(remarks)
-    async for text in iterate_in_threadpool(_pieces(mask.apply(found))):
+    log_directory = await run_in_threadpool(require_log_directory, api_request.directory)
+    output, found, remarks = await run_in_threadpool(read_newest_output)
+    mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
+    yield _encode_remarks(remarks)
+    async for text in iterate_in_threadpool(_encode_output_chunks(mask.apply(found))):
         yield text
-    if not is_followed:
+    if not is_following:
         return
-    yield Place(_text_of(output.positions()))
-    files = ChangedFiles(_changes(), output.own.values())
+    yield ResumePoint(_encode_positions(output.collect_positions()))
+    files = ChangedFiles(_get_file_changes(), output.local_files.values())
     try:
-        async for text in _added_output(output, files, _elsewhere(asked.directory), mask, log_directory):
+        async for text in _stream_new_output(
+            output, files, _get_remote_output_poller(api_request.directory), mask, log_directory
+        ):
             yield text
             if text:
-                yield Place(_text_of(output.positions()))
+                yield ResumePoint(_encode_positions(output.collect_positions()))
     finally:
         files.close()
 
 
-async def _added_output(
-    output: OutputOfHosts, files: ChangedFiles, others: OutputElsewhere, mask: OutputMask, log_directory: Path
+async def _stream_new_output(
+    output: ClusterOutputReader,
+    files: ChangedFiles,
+    others: RemoteOutputPoller,
+    mask: OutputMasker,
+    log_directory: Path,
 ) -> AsyncIterator[str]:
-    members = {path: member for member, path in output.own.items()}
+    members = {path: member for member, path in output.local_files.items()}
     answer: asyncio.Task[Any] | None = None
     try:
         while True:
-            if output.has_others and answer is None:
-                answer = asyncio.create_task(others.after(output.elsewhere))
+            if output.has_other_hosts and answer is None:
+                answer = asyncio.create_task(others.fetch_output_after(output.remote_positions))
                 answer.add_done_callback(lambda _: files.wake())
-            again = [*output.behind, *output.in_rotation]
-            timeout_s = 0.0 if output.behind else POLL_S if again else KEEP_ALIVE_S
-            changed = [members[path] for path in await files.next(timeout_s)]
-            with collected_remarks() as remarks:
-                added = output.added_here(dict.fromkeys([*changed, *again]))
-                found: list[Lines] = bounded.write(log_directory, copy_context().run, list, added)
+            again = [*output.members_with_backlog, *output.members_in_rotation]
+            timeout_s = 0.0 if output.members_with_backlog else POLL_INTERVAL_S if again else KEEP_ALIVE_S
+            changed = [members[path] for path in await files.wait_for_changes(timeout_s)]
+            with collect_remarks() as remarks:
+                added = output.read_new_local(dict.fromkeys([*changed, *again]))
+                found: list[OutputLines] = bounded.write_with_timeout(log_directory, copy_context().run, list, added)
                 if answer is not None and answer.done():
-                    found += output.taken(answer.result())
+                    found += output.consume_replies(answer.result())
                     answer = None
             # Masking many lines would hold up all other clients.
-            lines = await run_in_threadpool("".join, _pieces(mask.apply(found))) if found else ""
-            yield _remark_lines(remarks) + lines
-            await asyncio.sleep(0.0 if output.behind else PAUSE_S)
+            lines = await run_in_threadpool("".join, _encode_output_chunks(mask.apply(found))) if found else ""
+            yield _encode_remarks(remarks) + lines
+            await asyncio.sleep(0.0 if output.members_with_backlog else MIN_READ_INTERVAL_S)
     finally:
         if answer is not None:
             answer.cancel()
 
 
-def _remark_lines(remarks: Iterable[str]) -> str:
+def _encode_remarks(remarks: Iterable[str]) -> str:
     document = {"time": None, "member": "", "text": ""}
     return "".join([f"{json.dumps({**document, 'remarks': [each]})}\n" for each in remarks])
 
 
-def _pieces(found: Iterable[Lines]) -> Iterator[str]:
-    """Yield lines of JSON in pieces of a sensible size."""
+def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
+    """Yield lines of JSON in chunks of a sensible size."""
     ready: list[str] = []
     length = 0
     for lines in found:
-        ready.append(documents(lines))
+        ready.append(encode_json_lines(lines))
         length += len(ready[-1])
-        if length > _AT_ONCE:
+        if length > _CHUNK_CHARS:
             yield "".join(ready)
             ready, length = [], 0
     yield "".join(ready)
 
 
-def _text_of(positions: Mapping[str, OutputPosition]) -> str:
-    """Return positions as a text that `_positions` reads. Those of a thousand members must fit into a header."""
+def _encode_positions(positions: Mapping[str, OutputPosition]) -> str:
+    """Return positions as a text that `_decode_positions` reads. Those of a thousand members must fit into a header."""
     found = {
-        # A client that comes back gets an unfinished line from its beginning.
+        # A client that reconnects gets an unfinished line from its beginning.
         member: [max(0, each.offset - len(each.rest)), each.rotated, each.rotated_end]
         for member, each in positions.items()
     }
     return b64encode(zlib.compress(json.dumps(found, separators=(",", ":")).encode())).decode()
 
 
-def _positions(text: str) -> dict[str, OutputPosition]:
+def _decode_positions(text: str) -> dict[str, OutputPosition]:
     try:
-        found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _LONGEST_PLACE))
+        found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_RESUME_POINT_BYTES))
         return {
-            member: OutputPosition(offset=_offset(offset), rotated=rotated, rotated_end=_offset(rotated_end))
+            member: OutputPosition(
+                offset=_parse_offset(offset), rotated=rotated, rotated_end=_parse_offset(rotated_end)
+            )
             for member, (offset, rotated, rotated_end) in found.items()
         }
     except (AttributeError, OverflowError, TypeError, ValueError, zlib.error) as error:
         raise ValueError(f"{text[:100]!r} is no id of a line") from error
 
 
-def _offset(value: Any) -> int:
+def _parse_offset(value: Any) -> int:
     if not 0 <= value < 1 << 62:
         raise ValueError(f"{value!r} is no offset in a file")
     return int(value)
 
 
-# Both
+# Shared by events and output
 
 
-def _period(asked: Asked) -> Period:
-    since, until = asked.values["since"], asked.values["until"]
-    if until is not None and asked.values["follow"]:
+def _parse_period(api_request: ApiRequest) -> Period:
+    since, until = api_request.values["since"], api_request.values["until"]
+    if until is not None and api_request.values["follow"]:
         raise HTTPException(400, "follow sends what comes, and until ends before: choose one of them")
     try:
-        return period_of(since, until, time.time())
+        return build_period(since, until, time.time())
     except ValueError as error:
         raise HTTPException(400, str(error).replace("--", "")) from error
 
 
-def _place(asked: Asked, read: Callable[[str], T]) -> T | None:
-    """Return the place at which a client goes on that comes back; None: it is new."""
-    text = asked.headers.get("Last-Event-ID")
-    if not text or not asked.values["follow"]:
+def _parse_resume_point(api_request: ApiRequest, read: Callable[[str], T]) -> T | None:
+    """Return the position at which a reconnecting client resumes; None: the client is new."""
+    text = api_request.headers.get("Last-Event-ID")
+    if not text or not api_request.values["follow"]:
         return None
     try:
         return read(text)
@@ -306,32 +336,36 @@ def _place(asked: Asked, read: Callable[[str], T]) -> T | None:
         raise HTTPException(400, f"Last-Event-ID: {error}") from error
 
 
-async def send_stream(asked: Asked, stream: Stream) -> Response:
+async def send_stream(api_request: ApiRequest, stream: StreamResult) -> Response:
     """Send a stream in the form that the client wants.
 
     Raises:
-        QuaestorError: it cannot even begin.
+        QuaestorError: the stream fails before its first chunk.
     """
-    # An error after the first piece can only end the stream.
-    first = await anext(stream.pieces)
-    is_for_browser = asked.values["follow"] and _BROWSERS in asked.headers.get("Accept", "")
-    body = _sent(asked, first, stream.pieces, is_for_browser=is_for_browser)
-    return StreamingResponse(body, media_type=_BROWSERS if is_for_browser else _PROGRAMS, headers=_HEADERS)
+    # An error after the first chunk can only end the stream.
+    first = await anext(stream.chunks)
+    is_for_browser = api_request.values["follow"] and _SSE_MEDIA_TYPE in api_request.headers.get("Accept", "")
+    body = _generate_body(api_request, first, stream.chunks, is_for_browser=is_for_browser)
+    return StreamingResponse(
+        body, media_type=_SSE_MEDIA_TYPE if is_for_browser else _NDJSON_MEDIA_TYPE, headers=_HEADERS
+    )
 
 
-async def _sent(
-    asked: Asked, first: Piece, pieces: AsyncGenerator[Piece, None], *, is_for_browser: bool
+async def _generate_body(
+    api_request: ApiRequest, first: StreamChunk, chunks: AsyncGenerator[StreamChunk, None], *, is_for_browser: bool
 ) -> AsyncIterator[str]:
     if is_for_browser:
-        yield f"retry: {_RETRY_MS}\n"
+        yield f"retry: {_BROWSER_RETRY_MS}\n"
     sent_at = time.monotonic()
-    async with aclosing(pieces):
+    async with aclosing(chunks):
         try:
-            async for piece in _after(first, pieces):
-                if not asked.is_valid():
+            async for chunk in _prepend_chunk(first, chunks):
+                if not api_request.is_token_valid():
                     return
-                if piece:
-                    text = _for_browser(piece) if is_for_browser else piece if isinstance(piece, str) else ""
+                if chunk:
+                    text = (
+                        _format_server_sent_event(chunk) if is_for_browser else chunk if isinstance(chunk, str) else ""
+                    )
                 elif time.monotonic() - sent_at >= KEEP_ALIVE_S:
                     # A space before a line of JSON means nothing.
                     text = ":\n" if is_for_browser else " "
@@ -341,91 +375,91 @@ async def _sent(
                     yield text
                     sent_at = time.monotonic()
         except QuaestorError as error:
-            _log.warning("a stream for %s ends: %s", asked.token.name, error)
+            _log.warning("a stream for %s ends: %s", api_request.token.name, error)
 
 
-async def _after(first: Piece, pieces: AsyncIterator[Piece]) -> AsyncIterator[Piece]:
+async def _prepend_chunk(first: StreamChunk, chunks: AsyncIterator[StreamChunk]) -> AsyncIterator[StreamChunk]:
     yield first
-    async for piece in pieces:
-        yield piece
+    async for chunk in chunks:
+        yield chunk
 
 
-def _for_browser(piece: Piece) -> str:
+def _format_server_sent_event(chunk: StreamChunk) -> str:
     """Return a part of a server-sent event, which an empty line ends."""
-    if isinstance(piece, Place):
-        return f"id: {piece.text}\n\n"
-    return "".join([f"data: {line}\n" for line in piece.splitlines()])
+    if isinstance(chunk, ResumePoint):
+        return f"id: {chunk.text}\n\n"
+    return "".join([f"data: {line}\n" for line in chunk.splitlines()])
 
 
 # The operations
 
 
-def _count(value: Any) -> int:
+def _parse_line_count(value: Any) -> int:
     if not str(value).isdecimal():
         raise ValueError(f"{value!r} is no number of lines")
     return int(value)
 
 
-FOLLOW = Parameter(
+FOLLOW_PARAMETER = ApiParameter(
     name="follow",
     description="Keep sending new data until the client closes the connection.",
     schema={"type": "boolean"},
-    read=truth,
+    parse=parse_boolean,
     default=False,
 )
-_TIMES = (
-    Parameter(
+_TIME_PARAMETERS = (
+    ApiParameter(
         name="since",
         description="Send nothing before this time: `10m` (ago), `03:15`, `yesterday`, `2026-12-22 03:15`.",
         schema={"type": "string"},
-        read=typed_moment,
+        parse=parse_time_argument,
     ),
-    Parameter(
+    ApiParameter(
         name="until",
         description="Send nothing after this time. Same formats as `since`.",
         schema={"type": "string"},
-        read=typed_moment,
+        parse=parse_time_argument,
     ),
-    FOLLOW,
+    FOLLOW_PARAMETER,
 )
 
 OPERATIONS = (
-    Operation(
+    ApiOperation(
         method="GET",
         path="/v1/events",
         summary="The events of all hosts. `follow` streams new events.",
-        answer=events,
+        handler=handle_events,
         has_selectors=True,
         parameters=(
-            Parameter(
+            ApiParameter(
                 name="lines",
-                description=f"Send only this many of the newest events. Default: {EVENTS}. With `since` or `until`, "
-                f"the default is the maximum, {MOST_EVENTS}.",
+                description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_COUNT}. "
+                f"With `since` or `until`, the default is the maximum, {MAX_EVENTS}.",
                 schema={"type": "integer", "minimum": 0},
-                read=_count,
+                parse=_parse_line_count,
             ),
-            *_TIMES,
+            *_TIME_PARAMETERS,
         ),
         schema="events",
-        media_types=(JSON, *STREAM_TYPES),
+        media_types=(JSON_MEDIA_TYPE, *STREAM_MEDIA_TYPES),
     ),
-    Operation(
+    ApiOperation(
         method="GET",
         path="/v1/logs",
         summary="The output of members on all hosts, as JSON lines. `follow` streams new lines.",
-        answer=logs,
+        handler=handle_logs,
         has_selectors=True,
         parameters=(
-            Parameter(
+            ApiParameter(
                 name="lines",
-                description=f"Send only this many of each member's last lines. Default: {LINES}, or "
-                f"{FEW_LINES} without `select`, or all with `since` or `until`.",
+                description=f"Send only this many of each member's last lines. Default: {DEFAULT_LINE_COUNT}, or "
+                f"{UNSELECTED_LINE_COUNT} without `select`, or all with `since` or `until`.",
                 schema={"type": "integer", "minimum": 0},
-                read=_count,
+                parse=_parse_line_count,
             ),
-            *_TIMES,
+            *_TIME_PARAMETERS,
         ),
         schema="logs",
-        media_types=STREAM_TYPES,
+        media_types=STREAM_MEDIA_TYPES,
     ),
 )

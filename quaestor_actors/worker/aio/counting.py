@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from quaestor_actors.worker.aio.orca import reported
+from quaestor_actors.worker.aio.orca import wrap_with_load_report
 from quaestor_actors.worker.counting import CountedMethods
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer
@@ -37,19 +37,19 @@ class CountRequests(grpc.aio.ServerInterceptor):
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its call ends."""
         handler = await continuation(handler_call_details)
-        if not self._methods.has(handler_call_details.method):
+        if not self._methods.includes(handler_call_details.method):
             return handler
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
             self._load.add_failure()
             return None
         self._load.start_request()
-        call_task().add_done_callback(lambda _: self._load.end_request())
-        return reported(handler, self._load, self._trailer)
+        get_call_task().add_done_callback(lambda _: self._load.end_request())
+        return wrap_with_load_report(handler, self._load, self._trailer)
 
 
-def call_task() -> asyncio.Task[Any]:
-    """Return the task in which gRPC runs the present call. Only an interceptor may call this.
+def get_call_task() -> asyncio.Task[Any]:
+    """Return the task in which gRPC runs the current call. Only an interceptor may call this.
 
     gRPC runs a call's interceptors, its coroutine and the sending of its responses in one task, and cancels the task
     with the call. So the call ends when the task ends.

@@ -13,14 +13,14 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.worker.counting import behaviour_of, with_behaviour
+from quaestor_actors.worker.counting import get_behaviour, with_behaviour
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import OrcaTrailer, interval_of, orca_report
+from quaestor_actors.worker.orca import OrcaTrailer, build_orca_report, parse_report_interval
 from quaestor_actors.worker.results import CallResult
 
 
-class _ReportedCall:
-    """The context of a call whose response tells the load.
+class _LoadReportingContext:
+    """The context of a call whose response carries the load.
 
     gRPC sends the response of an aborted call at once, so this replaces the methods that matter. The context of a
     method that runs on a thread cannot tell its code and its metadata, so they are kept here.
@@ -64,36 +64,36 @@ class _ReportedCall:
         if error is None or isinstance(error, Exception):
             self._result.count_status(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
         else:
-            self._result.count_departure()
+            self._result.count_client_disconnect()
         if report := self._trailer():
             self._context.set_trailing_metadata((*self._metadata, *report))
 
 
-def reported(
+def wrap_with_load_report(
     handler: grpc.RpcMethodHandler[Any, Any], load: ServiceLoad, trailer: OrcaTrailer
 ) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return the same method, whose responses tell the load."""
-    behaviour = behaviour_of(handler)
+    """Return a handler for the same method whose responses carry the load."""
+    behaviour = get_behaviour(handler)
 
     async def answer(request: Any, context: Any) -> Any:
-        with _ReportedCall(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer) as call:
             return await behaviour(request, call)
 
     async def stream(request: Any, context: Any) -> AsyncIterator[Any]:
-        with _ReportedCall(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer) as call:
             async with aclosing(behaviour(request, call)) as responses:
                 async for response in responses:
                     yield response
 
     def answer_on_thread(request: Any, context: Any) -> Any:
-        with _ReportedCall(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer) as call:
             return behaviour(request, call)
 
     def stream_on_thread(request: Any, context: Any) -> Iterator[Any]:
-        with _ReportedCall(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer) as call:
             yield from behaviour(request, call)
 
-    # gRPC decides by the same questions how to run a method.
+    # gRPC uses the same checks to decide how to run a method.
     wrapped: Callable[..., Any]
     if inspect.iscoroutinefunction(behaviour):
         wrapped = answer
@@ -107,5 +107,5 @@ def reported(
 async def watch_orca(loads: Collection[ServiceLoad], request: orca_pb2.OrcaLoadReportRequest, context: Any) -> None:
     """Report these loads out of band, until the client leaves."""
     while True:
-        await context.write(orca_report(loads))
-        await asyncio.sleep(interval_of(request))
+        await context.write(build_orca_report(loads))
+        await asyncio.sleep(parse_report_interval(request))

@@ -16,9 +16,9 @@ from quaestor_actors.worker.reporter import (
     KEEP_ALIVE_S,
     MAX_WATCHERS,
     TOO_MANY_WATCHERS,
-    Loads,
+    LoadReportPacer,
+    LoadsByService,
     UnknownServiceError,
-    WatchedLoad,
 )
 
 Context = grpc.aio.ServicerContext[load_reporting_pb2.LoadReportRequest, load_reporting_pb2.LoadReportResponse]
@@ -37,43 +37,43 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             scope: Partition of the registry in which the services are registered.
             keep_alive_s: How often an unchanged report is repeated for watchers.
         """
-        self._loads = Loads(loads, scope=scope)
+        self._loads = LoadsByService(loads, scope=scope)
         self._keep_alive_s = keep_alive_s
-        self._watchers = 0
+        self._watcher_count = 0
 
     async def ReportLoad(  # noqa: N802 - the protocol's name
         self, request: load_reporting_pb2.LoadReportRequest, context: Context
     ) -> load_reporting_pb2.LoadReportResponse:
         """Return the load of one service."""
-        return (await self._find(request, context)).report()
+        return (await self._find_load_or_abort(request, context)).report()
 
     async def WatchLoad(  # type: ignore[override] # noqa: N802 - the stubs forget methods that write; protocol's name
         self, request: load_reporting_pb2.LoadReportRequest, context: Context
     ) -> None:
         """Send the load of one service now and at each change, until the watcher leaves."""
-        load = await self._find(request, context)
-        if self._watchers >= MAX_WATCHERS:
+        load = await self._find_load_or_abort(request, context)
+        if self._watcher_count >= MAX_WATCHERS:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS)
-        self._watchers += 1
+        self._watcher_count += 1
         changed = ThreadsafeEvent()
-        end = load.on_change(changed.set)
+        unsubscribe = load.on_change(changed.set)
         try:
-            await self._send_reports(WatchedLoad(load, keep_alive_s=self._keep_alive_s), changed, context)
+            await self._send_reports(LoadReportPacer(load, keep_alive_s=self._keep_alive_s), changed, context)
         finally:
-            end()
-            self._watchers -= 1
+            unsubscribe()
+            self._watcher_count -= 1
 
-    async def _send_reports(self, watched: WatchedLoad, changed: ThreadsafeEvent, context: Context) -> None:
+    async def _send_reports(self, watched: LoadReportPacer, changed: ThreadsafeEvent, context: Context) -> None:
         while True:
             # Cleared before the report is read, so that no change is missed.
             changed.clear()
-            report = watched.news()
+            report = watched.poll_update()
             if report is not None:
                 await context.write(report)
                 await asyncio.sleep(COALESCE_S)
-            await changed.wait(watched.rest_s())
+            await changed.wait(watched.compute_poll_delay_s())
 
-    async def _find(self, request: load_reporting_pb2.LoadReportRequest, context: Context) -> ServiceLoad:
+    async def _find_load_or_abort(self, request: load_reporting_pb2.LoadReportRequest, context: Context) -> ServiceLoad:
         try:
             return self._loads.find(request)
         except UnknownServiceError as error:
@@ -85,9 +85,9 @@ class ThreadsafeEvent:
     """Wakes the event loop after changes on any thread, once for several changes."""
 
     def __init__(self) -> None:
-        """Belong to the running event loop."""
+        """Create an event for the running event loop."""
         self._loop = asyncio.get_running_loop()
-        self._arrived = asyncio.Event()
+        self._loop_event = asyncio.Event()
         self._is_set = False
 
     def set(self) -> None:
@@ -96,17 +96,17 @@ class ThreadsafeEvent:
             return
         self._is_set = True
         with suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self._arrived.set)
+            self._loop.call_soon_threadsafe(self._loop_event.set)
 
     def clear(self) -> None:
         """Clear the announcement. Call this before reading the changed value, so that no change is missed."""
-        self._arrived.clear()
+        self._loop_event.clear()
         self._is_set = False
 
     async def wait(self, timeout_s: float) -> bool:
         """Wait for an announcement; return False after the timeout."""
         try:
             async with asyncio.timeout(timeout_s):
-                return await self._arrived.wait()
+                return await self._loop_event.wait()
         except TimeoutError:
             return False

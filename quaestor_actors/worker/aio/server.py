@@ -19,23 +19,23 @@ from grpc_reflection.v1alpha import reflection
 from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.util.broken_server import is_broken_by_client
 from quaestor_actors.worker import shared_port
-from quaestor_actors.worker.aio.counting import CountRequests, call_task
+from quaestor_actors.worker.aio.counting import CountRequests, get_call_task
 from quaestor_actors.worker.aio.orca import watch_orca
 from quaestor_actors.worker.aio.reporter import LoadReporter
 from quaestor_actors.worker.cancellation import CancellableRequests
 from quaestor_actors.worker.counting import CountedMethods
 from quaestor_actors.worker.forks import keep_signals_from_children
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import orca_service
+from quaestor_actors.worker.orca import build_orca_service
 from quaestor_actors.worker.server import (
-    ENDING,
-    FLUSH_S,
-    FULL,
-    GOODBYE_S,
+    CLOSE_GRACE_S,
+    FLUSH_DELAY_S,
+    OVERLOAD_REFUSAL,
+    SHUTDOWN_REFUSAL,
     WHOLE_SERVER,
     Options,
-    control_services,
-    listen,
+    list_control_services,
+    listen_on_all_addresses,
     with_port_sharing,
 )
 
@@ -80,18 +80,18 @@ class WorkerServer:
         """
         self.port = port
         self._host_name = host_name
-        self._names = (WHOLE_SERVER, *loads)
+        self._health_service_names = (WHOLE_SERVER, *loads)
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._grace_s = grace_s
-        self._reflected = reflected
-        self._cancellable = cancellable
-        self._ended = asyncio.Event()
-        self._stopping: asyncio.Task[None] | None = None
-        self._broken: BaseException | None = None
-        self._hand_on: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
+        self._reflected_services = reflected
+        self._cancellable_requests = cancellable
+        self._stopped_event = asyncio.Event()
+        self._stop_task: asyncio.Task[None] | None = None
+        self._fatal_error: BaseException | None = None
+        self._previous_exception_handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
         self.health = HealthServicer()
-        self._admission = Admission(
+        self._admission = AdmissionInterceptor(
             limit=maximum_concurrent_rpcs, counters=[each for each in interceptors if isinstance(each, CountRequests)]
         )
         self._options = with_port_sharing(options)
@@ -110,29 +110,33 @@ class WorkerServer:
             ConflictError: The port is taken.
             OperationError: The host name is unknown or not of this machine, or the port needs more rights.
         """
-        self._add_control()
+        self._add_control_services()
         loop = asyncio.get_running_loop()
-        self._hand_on = loop.get_exception_handler()
-        loop.set_exception_handler(self._loop_failed)
-        self.port = listen(self.grpc_server, host_name=self._host_name, port=self.port, options=self._options)
+        self._previous_exception_handler = loop.get_exception_handler()
+        loop.set_exception_handler(self._handle_loop_exception)
+        self.port = listen_on_all_addresses(
+            self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
+        )
         self.set_serving(is_serving=True)
-        loop.add_signal_handler(signal.SIGTERM, self._drain)
+        loop.add_signal_handler(signal.SIGTERM, self._start_draining)
         keep_signals_from_children()
         await self.grpc_server.start()
 
-    def _add_control(self) -> None:
+    def _add_control_services(self) -> None:
         health_pb2_grpc.add_HealthServicer_to_server(self.health, self.grpc_server)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(self._reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers((orca_service(partial(watch_orca, self._loads)),))
-        if self._cancellable is not None:
-            administration = ProcessAdministration(self._cancellable)
+        self.grpc_server.add_generic_rpc_handlers((build_orca_service(partial(watch_orca, self._loads)),))
+        if self._cancellable_requests is not None:
+            administration = ProcessAdministration(self._cancellable_requests)
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
-        names = control_services(has_administration=self._cancellable is not None)
-        reflection.enable_server_reflection((*names, *self._reflected, reflection.SERVICE_NAME), self.grpc_server)
+        names = list_control_services(has_administration=self._cancellable_requests is not None)
+        reflection.enable_server_reflection(
+            (*names, *self._reflected_services, reflection.SERVICE_NAME), self.grpc_server
+        )
 
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
         """Set the health of one service; None: of all services and the whole server."""
-        for name in self._names if service_name is None else (service_name,):
+        for name in self._health_service_names if service_name is None else (service_name,):
             self.health.set(name, Status.SERVING if is_serving else Status.NOT_SERVING)
 
     async def wait(self) -> None:
@@ -143,46 +147,46 @@ class WorkerServer:
                 Let the process end, so that the cluster starts it again.
             Exception: The graceful shutdown failed.
         """
-        await self._ended.wait()
-        if self._broken is not None:
-            raise RuntimeError("a request whose path is not UTF-8 has ended the gRPC server") from self._broken
-        if self._stopping is not None:
-            await self._stopping
+        await self._stopped_event.wait()
+        if self._fatal_error is not None:
+            raise RuntimeError("a request whose path is not UTF-8 has ended the gRPC server") from self._fatal_error
+        if self._stop_task is not None:
+            await self._stop_task
 
     async def stop(self) -> None:
         """Report NOT_SERVING, let running requests finish within the grace period, and end."""
         try:
-            # A balancer that hears NOT_SERVING may connect again, and has to reach the successor then.
-            shared_port.give_to_successor(self.port)
+            # A balancer that sees NOT_SERVING may connect again, and has to reach the successor then.
+            shared_port.route_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._admission.refuse_new()
-            is_finished = await self._admission.wait_finished(self._grace_s)
-            await asyncio.sleep(FLUSH_S)
+            self._admission.refuse_new_requests()
+            is_finished = await self._admission.wait_until_finished(self._grace_s)
+            await asyncio.sleep(FLUSH_DELAY_S)
             shared_port.spread_evenly(self.port)
             if is_finished:
-                shared_port.hang_up(self.port)
+                shared_port.close_connections(self.port)
             # Only the streams of watchers are still open; they never end by themselves.
-            await self.grpc_server.stop(GOODBYE_S)
+            await self.grpc_server.stop(CLOSE_GRACE_S)
         finally:
-            self._ended.set()
+            self._stopped_event.set()
 
-    def _loop_failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _handle_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if is_broken_by_client(error):
-            self._broken = error
-            self._ended.set()
-        elif self._hand_on is not None:
-            self._hand_on(loop, context)
+            self._fatal_error = error
+            self._stopped_event.set()
+        elif self._previous_exception_handler is not None:
+            self._previous_exception_handler(loop, context)
         else:
             loop.default_exception_handler(context)
 
-    def _drain(self) -> None:
-        if self._stopping is None:
-            self._stopping = asyncio.create_task(self.stop(), name="drain")
+    def _start_draining(self) -> None:
+        if self._stop_task is None:
+            self._stop_task = asyncio.create_task(self.stop(), name="drain")
 
 
-class Admission(grpc.aio.ServerInterceptor):
+class AdmissionInterceptor(grpc.aio.ServerInterceptor):
     """Refuses new requests while the server ends or is full, except for health and load. Must be the first interceptor.
 
     gRPC's own `stop` is not enough. It answers calls that have just arrived with CANCELLED, which clients do not retry
@@ -193,19 +197,19 @@ class Admission(grpc.aio.ServerInterceptor):
         """Accept `limit` requests at the same time; None: any number. The counters count further ones as failed."""
         self._limit = math.inf if limit is None else limit
         self._counters = counters
-        self._accepts = True
-        self._running: set[asyncio.Task[Any]] = set()
+        self._is_accepting = True
+        self._running_tasks: set[asyncio.Task[Any]] = set()
         self._methods = CountedMethods(None)
 
-    def refuse_new(self) -> None:
+    def refuse_new_requests(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
-        self._accepts = False
+        self._is_accepting = False
 
-    async def wait_finished(self, timeout_s: float) -> bool:
+    async def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent; return False after the timeout."""
-        if self._running:
-            await asyncio.wait(self._running, timeout=timeout_s)
-        return not self._running
+        if self._running_tasks:
+            await asyncio.wait(self._running_tasks, timeout=timeout_s)
+        return not self._running_tasks
 
     async def intercept_service(
         self,
@@ -213,27 +217,27 @@ class Admission(grpc.aio.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Refuse a request, or count it until its response is sent."""
-        if self._methods.has(handler_call_details.method):
-            if not self._accepts:
-                return _refusal(*ENDING)
-            if len(self._running) >= self._limit:
+        if self._methods.includes(handler_call_details.method):
+            if not self._is_accepting:
+                return _build_refusal_handler(*SHUTDOWN_REFUSAL)
+            if len(self._running_tasks) >= self._limit:
                 return await self._count_refusal(handler_call_details)
-            task = call_task()
-            self._running.add(task)
-            task.add_done_callback(self._running.discard)
+            task = get_call_task()
+            self._running_tasks.add(task)
+            task.add_done_callback(self._running_tasks.discard)
         return await continuation(handler_call_details)
 
     async def _count_refusal(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-        async def refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-            return _refusal(*FULL)
+        async def build_refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+            return _build_refusal_handler(*OVERLOAD_REFUSAL)
 
-        chain: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]] = refusal
+        chain: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]] = build_refusal
         for counter in self._counters:
             chain = partial(counter.intercept_service, chain)
         return await chain(details)
 
 
-def _refusal(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
+def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
     async def refuse(_requests: Any, context: grpc.aio.ServicerContext[Any, Any]) -> None:
         await context.abort(code, reason)
 

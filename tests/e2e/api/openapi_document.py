@@ -13,14 +13,14 @@ from testbed.cluster import ROOT
 
 from quaestor_actors.core.access.api_access import Permission
 from quaestor_actors.web.api.app import OPERATIONS
-from quaestor_actors.web.api.openapi import DOCUMENT
-from quaestor_actors.web.api.operations import JSON, Operation, Parameter
+from quaestor_actors.web.api.openapi import DOCUMENT_PATH
+from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiParameter
 
-_SELECT = Parameter(
+_SELECT = ApiParameter(
     name="select",
     description="Members (`Worker/2`), agents (`Worker`) or `all`. To name one host, write `Worker/2@a3`.",
     schema={"type": "string"},
-    read=str,
+    parse=str,
     is_list=True,
 )
 
@@ -75,7 +75,7 @@ def openapi_document() -> dict[str, Any]:
                 "token": {"type": "http", "scheme": "bearer", "description": "`quaestor api --token` prints one."}
             },
             "responses": {
-                code: {"description": text, "content": {JSON: {"schema": _reference("error")}}}
+                code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _reference("error")}}}
                 for code, text in _ERRORS.items()
             },
             "schemas": {"error": _ERROR, "remarks": _REMARKS, **dict(sorted(schemas.items()))},
@@ -83,7 +83,7 @@ def openapi_document() -> dict[str, Any]:
     }
 
 
-def _operation(operation: Operation) -> dict[str, Any]:
+def _operation(operation: ApiOperation) -> dict[str, Any]:
     parameters = [*([_SELECT] if operation.has_selectors else []), *operation.parameters]
     required = [each.name for each in parameters if _is_required(each, operation)]
     return {
@@ -99,11 +99,11 @@ def _operation(operation: Operation) -> dict[str, Any]:
     }
 
 
-def _is_required(parameter: Parameter, operation: Operation) -> bool:
+def _is_required(parameter: ApiParameter, operation: ApiOperation) -> bool:
     return parameter.is_required or (parameter is _SELECT and operation.needs_selectors)
 
 
-def _query(parameters: Iterable[Parameter], required: list[str]) -> dict[str, Any]:
+def _query(parameters: Iterable[ApiParameter], required: list[str]) -> dict[str, Any]:
     found = [
         {
             "name": each.name,
@@ -117,25 +117,27 @@ def _query(parameters: Iterable[Parameter], required: list[str]) -> dict[str, An
     return {"parameters": found} if found else {}
 
 
-def _body(parameters: Iterable[Parameter], required: list[str]) -> dict[str, Any]:
+def _body(parameters: Iterable[ApiParameter], required: list[str]) -> dict[str, Any]:
     fields = {each.name: {**_value(each), "description": each.description} for each in parameters}
     schema = {"type": "object", "properties": fields, "required": required, "additionalProperties": False}
-    return {"requestBody": {"required": bool(required), "content": {JSON: {"schema": schema}}}}
+    return {"requestBody": {"required": bool(required), "content": {JSON_MEDIA_TYPE: {"schema": schema}}}}
 
 
-def _value(parameter: Parameter) -> dict[str, Any]:
+def _value(parameter: ApiParameter) -> dict[str, Any]:
     one = dict(parameter.schema)
     schema = {"type": "array", "items": one, "minItems": 1} if parameter.is_list else one
     return schema if parameter.default in {None, "", ()} else {**schema, "default": parameter.default}
 
 
-def _content(operation: Operation) -> dict[str, Any]:
+def _content(operation: ApiOperation) -> dict[str, Any]:
     if not operation.schema:
-        return {"content": {JSON: {"schema": {"type": "object"}}}}
+        return {"content": {JSON_MEDIA_TYPE: {"schema": {"type": "object"}}}}
     schema = _reference(operation.schema)
     whole = {"allOf": [schema, _reference("remarks")]}
     lines = {"type": "string", "description": "Each line is a document.", "contentSchema": schema}
-    return {"content": {each: {"schema": whole if each == JSON else lines} for each in operation.media_types}}
+    return {
+        "content": {each: {"schema": whole if each == JSON_MEDIA_TYPE else lines} for each in operation.media_types}
+    }
 
 
 def _reference(schema: str) -> dict[str, str]:
@@ -156,4 +158,4 @@ def text() -> str:
 
 
 if __name__ == "__main__":
-    DOCUMENT.write_text(text(), encoding="utf-8")
+    DOCUMENT_PATH.write_text(text(), encoding="utf-8")

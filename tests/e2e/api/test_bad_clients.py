@@ -11,7 +11,7 @@ from testbed.api_cluster import ApiClient
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
-from quaestor_actors.web.api.server import MOST_CLIENTS
+from quaestor_actors.web.api.server import MAX_CLIENTS
 
 
 def connect(api: ApiClient) -> socket.socket:
@@ -42,7 +42,7 @@ def test__more_clients_than_files__server_goes_on(cluster: Cluster, api: ApiClie
 @pytest.mark.long
 def test__too_many_clients__are_turned_away_at_once(api: ApiClient) -> None:
     with ExitStack() as opened:
-        clients = [opened.enter_context(connect(api)) for _ in range(MOST_CLIENTS)]
+        clients = [opened.enter_context(connect(api)) for _ in range(MAX_CLIENTS)]
         last = opened.enter_context(connect(api))
         assert is_closed(last)
         clients[0].sendall(b"GET /v1/status HTTP/1.1\r\nHost: localhost\r\n\r\n")

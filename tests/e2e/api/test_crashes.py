@@ -10,22 +10,24 @@ from typing import Any
 import pytest
 
 from quaestor_actors.actors.messages.api import StartApi
-from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.core.access.api_access import Permission, token_of
+from quaestor_actors.actors.messages.supervision import ActorIdentity
+from quaestor_actors.core.access.api_access import Permission, build_api_token
 from quaestor_actors.core.spec import ApiSpec
-from quaestor_actors.web.api import reading
-from quaestor_actors.web.api.app import application
+from quaestor_actors.web.api import read_operations
+from quaestor_actors.web.api.app import build_application
 
 
 def test__fault_in_an_operation__is_answered_and_goes_on_to_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(_group: str | None) -> None:
         raise ZeroDivisionError
 
-    monkeypatch.setattr(reading, "peers_list", broken)
-    identity = Identity(cluster="test", name="api", incarnation=1)
+    monkeypatch.setattr(read_operations, "fetch_peers_listing", broken)
+    identity = ActorIdentity(cluster="test", name="api", incarnation=1)
     nowhere = Path("/nowhere")
     start = StartApi(identity=identity, spec=ApiSpec(port=1), directory=nowhere, log_directory=nowhere, hosts=("",))
-    app = application(start, tokens=lambda: [token_of("bot", "the token of a bot", Permission.READ)], names=["here"])
+    app = build_application(
+        start, tokens=lambda: [build_api_token("bot", "the token of a bot", Permission.READ)], host_names=["here"]
+    )
     headers = [(b"host", b"here"), (b"authorization", b"Bearer the token of a bot")]
     scope = {"type": "http", "method": "GET", "path": "/v1/peers", "query_string": b"", "headers": headers}
     sent: list[dict[str, Any]] = []

@@ -17,7 +17,7 @@ from testbed.api_cluster import TOKENS, ApiClient, running_api
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
-from quaestor_actors.web.api.guards import LARGEST_BODY
+from quaestor_actors.web.api.guards import MAX_BODY_BYTES
 
 TIMEOUT_S = 30.0
 TOKEN = TOKENS["deploy-bot"].split()[1]
@@ -76,7 +76,7 @@ def test__body_that_is_too_large__is_refused(api: ApiClient) -> None:
 
 def test__body_in_chunks_that_turns_out_too_large__is_refused(api: ApiClient) -> None:
     with closing(HTTPConnection("127.0.0.1", api.port, timeout=TIMEOUT_S)) as connection:
-        chunk = b" " * (LARGEST_BODY + 1)
+        chunk = b" " * (MAX_BODY_BYTES + 1)
         headers = {"Authorization": BOT, "Transfer-Encoding": "chunked"}
         connection.request("POST", "/v1/stop", b"%x\r\n%s\r\n0\r\n\r\n" % (len(chunk), chunk), headers)
         assert connection.getresponse().status == 413

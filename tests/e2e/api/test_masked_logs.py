@@ -16,7 +16,7 @@ from testbed.cluster import Cluster
 from testbed.host_cluster import make_hosts, start_hosts
 from testbed.ports import free_port
 
-from quaestor_actors.web.api.streams import LONGEST_LINE
+from quaestor_actors.web.api.streams import MAX_LINE_BYTES
 
 FIRST, SECOND = "correct/horse-battery", "purple-monkey-dishwasher"
 AGENTS = """
@@ -78,7 +78,7 @@ def test__rotated_file_and_unfinished_line__are_masked(api: ApiClient, log: Path
 def test__stream__masks_new_lines_also_in_parts(api: ApiClient, log: Path) -> None:
     with EventStream(api, "/v1/logs", lines=0).connected() as documents:
         # The first part ends in the middle of the secret.
-        append(log, f"{'x' * (LONGEST_LINE - 1)} {FIRST[:10]}")
+        append(log, f"{'x' * (MAX_LINE_BYTES - 1)} {FIRST[:10]}")
         assert next(documents)["text"][-6:] == "xx ***"
         append(log, f"{FIRST[10:]} is long\nand {FIRST} is short\n")
         assert [next(documents)["text"] for _ in range(2)] == ["*** is long", "and *** is short"]

@@ -11,7 +11,7 @@ from e2e.api.described_api import DESCRIBED, OPERATIONS, check_described
 from e2e.api.openapi_document import text
 from testbed.api_cluster import ApiClient
 
-from quaestor_actors.web.api.openapi import DOCUMENT
+from quaestor_actors.web.api.openapi import DOCUMENT_PATH
 
 VALUES: dict[str, dict[str, Any]] = {
     "/v1/drain": {"select": "Sleeper/1"},
@@ -39,7 +39,7 @@ def expect_described(api: ApiClient, method: str, path: str, values: dict[str, A
 
 
 def test__document__is_made_from_the_present_operations() -> None:
-    assert DOCUMENT.read_text(encoding="utf-8") == text(), (
+    assert DOCUMENT_PATH.read_text(encoding="utf-8") == text(), (
         "PYTHONPATH=tests:benchmarks python -m e2e.api.openapi_document"
     )
 

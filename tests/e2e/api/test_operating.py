@@ -19,8 +19,8 @@ from testbed.cluster import ROOT, Cluster
 
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.waiting.goals import GoalProgress
-from quaestor_actors.operations.waiting.outcome import Change, Outcome
-from quaestor_actors.web.api import operating
+from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange
+from quaestor_actors.web.api import write_operations
 
 SCHEMA = json.loads((ROOT / "docs/schemas/change.json").read_text())
 
@@ -136,11 +136,11 @@ def test__member_that_cannot_start__is_a_failure_with_the_reason(cluster: Cluste
 def test__command_that_must_not_be__changes_nothing(
     cluster: Cluster, api: ApiClient, name: str, select: Any, status: int, error: str
 ) -> None:
-    before = {each["member"]: each["incarnation"] for each in cluster.status()["members"]}
+    before = {each["member"]: each["incarnation"] for each in cluster.fetch_status()["members"]}
     answer = ApiClient(api.port, name).post("/v1/restart", select=select, wait=30)
     assert answer.status == status
     assert error in answer.document["error"]
-    assert {each["member"]: each["incarnation"] for each in cluster.status()["members"]} == before
+    assert {each["member"]: each["incarnation"] for each in cluster.fetch_status()["members"]} == before
 
 
 @pytest.fixture
@@ -183,7 +183,7 @@ def test__apply_of_the_same_files__needs_no_verdict(api: ApiClient) -> None:
 
 def sleeping(cluster: Cluster) -> list[str]:
     """Return the argument of each member of the agent `Sleeper`."""
-    members = [each for each in cluster.status()["members"] if each["member"].startswith("Sleeper/")]
+    members = [each for each in cluster.fetch_status()["members"] if each["member"].startswith("Sleeper/")]
     return [psutil.Process(each["pid"]).cmdline()[1] for each in members]
 
 
@@ -259,13 +259,13 @@ def test__silent_cluster__no_client_repeats_the_command_by_itself(monkeypatch: p
     def command(*_: Any, **__: Any) -> Any:
         raise NotRunningError("the cluster does not answer within 3 s")
 
-    monkeypatch.setattr(operating, "command_members", command)
-    (restart,) = (each for each in operating.OPERATIONS if each.path == "/v1/restart")
+    monkeypatch.setattr(write_operations, "run_member_command", command)
+    (restart,) = (each for each in write_operations.OPERATIONS if each.path == "/v1/restart")
     asked: Any = SimpleNamespace(
         values={"wait": 0.0}, selectors=("all",), token=SimpleNamespace(name="ann"), directory=Path("test")
     )
-    monkeypatch.setattr(operating, "own_host", lambda _: "")
-    answer = asyncio.run(restart.answer(asked))
+    monkeypatch.setattr(write_operations, "read_own_host_name", lambda _: "")
+    answer = asyncio.run(restart.handler(asked))
     assert (answer.status_code, json.loads(answer.body)["error"]) == (424, "the cluster does not answer within 3 s")
 
 
@@ -276,12 +276,14 @@ def test__clients_that_wait__share_each_look_until_they_go(monkeypatch: pytest.M
         outcomes.append(len(looks))
         return len(looks) >= 30
 
-    monkeypatch.setattr(operating, "_hosts", lambda *about: looks.append(about) or {})
-    monkeypatch.setattr(operating, "POLL_S", 0.02)
-    asked: Any = SimpleNamespace(values={"wait": 5.0}, is_gone=is_gone, directory=Path("test"))
+    monkeypatch.setattr(write_operations, "_fetch_hosts", lambda *about: looks.append(about) or {})
+    monkeypatch.setattr(write_operations, "POLL_INTERVAL_S", 0.02)
+    asked: Any = SimpleNamespace(values={"wait": 5.0}, is_disconnected=is_gone, directory=Path("test"))
 
-    async def wait() -> list[Outcome]:
-        return await asyncio.gather(*(operating._followed(asked, Change(title="stop all")) for _ in range(5)))
+    async def wait() -> list[ChangeOutcome]:
+        return await asyncio.gather(
+            *(write_operations._wait_for_change(asked, RequestedChange(title="stop all")) for _ in range(5))
+        )
 
     assert [each.progress for each in asyncio.run(wait())] == 5 * [GoalProgress.OPEN]
     assert (len(looks), len(outcomes) > 3 * len(looks)) == (30, True)

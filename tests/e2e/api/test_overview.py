@@ -21,8 +21,8 @@ from testbed.ports import free_port
 from testbed.shop import running_shop, service
 from testbed.waiting import wait_until
 
-from quaestor_actors.cli.commands.api import page_link
-from quaestor_actors.util.running_code import DIRECTORY
+from quaestor_actors.cli.commands.api import build_page_link
+from quaestor_actors.util.running_code import PACKAGE_DIRECTORY
 
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
 
@@ -41,7 +41,10 @@ def test__page__needs_no_token_and_may_load_only_from_its_server(api: ApiClient)
     assert "frame-ancestors 'none'" in page.headers["Content-Security-Policy"]
     assert without_token(api, "/", If_None_Match=page.headers["ETag"]).status == 304
     for path in re.findall(r'(?:src|href)="([^"]+)"', page.document.decode()):
-        assert without_token(api, f"/{path}").document == (Path(DIRECTORY, "web", "page").parent / path).read_bytes()
+        assert (
+            without_token(api, f"/{path}").document
+            == (Path(PACKAGE_DIRECTORY, "web", "page").parent / path).read_bytes()
+        )
     assert without_token(api, "/page/../api/app.py").status == 404
     assert without_token(api, "/v1/overview").status == 401
 
@@ -60,14 +63,14 @@ def test__command__prints_a_link_with_the_token(cluster: Cluster, api: ApiClient
 
 @pytest.mark.parametrize("url", ["https://0.0.0.0:5180", "https://[::]:5180"])
 def test__link_to_an_api_on_all_addresses__has_the_name_of_the_machine(url: str) -> None:
-    assert page_link(url, "abc") == f"https://{socket.gethostname()}:5180/#token=abc"
+    assert build_page_link(url, "abc") == f"https://{socket.gethostname()}:5180/#token=abc"
 
 
 def test__stream__has_everything_and_then_only_the_member_that_has_changed(cluster: Cluster, api: ApiClient) -> None:
     with EventStream(api, "/v1/overview").connected() as documents:
         whole = next(documents)
         assert {name: each["pid"] for name, each in whole["members"].items()} == {
-            each["member"]: each["pid"] for each in cluster.status()["members"]
+            each["member"]: each["pid"] for each in cluster.fetch_status()["members"]
         }
         os.kill(whole["members"]["Sleeper/2"]["pid"], signal.SIGKILL)
         change = next(each for each in documents if "members" in each)

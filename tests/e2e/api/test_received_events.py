@@ -8,7 +8,7 @@ import pytest
 
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views.events import HostEvent
-from quaestor_actors.web.api.received_events import ReceivedEvents, received_events
+from quaestor_actors.web.api.received_events import ReceivedEvents, parse_received_events
 
 EVENT = Event(at=100.25, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
 
@@ -23,27 +23,27 @@ def event(at: float, subject: str = "W/1", host: str = "a1") -> HostEvent:
 def test__client_that_comes_back__gets_late_events_and_no_event_twice() -> None:
     before = ReceivedEvents({"a1": 95.0, "a2": 90.0})
     first, second = event(100.25), event(101.5)
-    assert before.add([first, second]) == [first, second]
-    back = received_events(before.text())
+    assert before.add_new([first, second]) == [first, second]
+    back = parse_received_events(before.to_text())
     long_ago, late, of_a2 = event(94.0), event(100.25, "W/2"), event(91.0, host="a2")
-    assert back.missed([long_ago, first, late, second, of_a2]) == [late, of_a2]
-    assert received_events(back.text()).missed([first, late, second, of_a2]) == []
+    assert back.add_missed([long_ago, first, late, second, of_a2]) == [late, of_a2]
+    assert parse_received_events(back.to_text()).add_missed([first, late, second, of_a2]) == []
 
 
 def test__another_host_with_another_clock__its_events_are_the_same() -> None:
     received = ReceivedEvents({"a1": 95.0})
-    received.add([event(100.25)])
-    assert received.add([event(101.25)]) == []
+    received.add_new([event(100.25)])
+    assert received.add_new([event(101.25)]) == []
 
 
 def test__text__does_not_grow_with_the_stream() -> None:
     received = ReceivedEvents({"a1": 0.0})
     for second in range(0, 3000, 10):
-        received.add(event(second + part / 100) for part in range(100))
-        received.move_on({"a1": second + 5.0})
-    assert len(received.text()) < 50
-    received.add(event(4000 + part / 1000) for part in range(1000))
-    assert len(received.text()) < 5000
+        received.add_new(event(second + part / 100) for part in range(100))
+        received.forget_before({"a1": second + 5.0})
+    assert len(received.to_text()) < 50
+    received.add_new(event(4000 + part / 1000) for part in range(1000))
+    assert len(received.to_text()) < 5000
 
 
 @pytest.mark.parametrize(
@@ -60,4 +60,4 @@ def test__text__does_not_grow_with_the_stream() -> None:
 )
 def test__any_other_text__is_no_id(text: str) -> None:
     with pytest.raises(ValueError, match="is no id of an event"):
-        received_events(text)
+        parse_received_events(text)

@@ -22,7 +22,7 @@ from testbed.host_cluster import make_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.core.access.limited_answers import HIDDEN
+from quaestor_actors.core.access.limited_answers import HIDDEN_PLACEHOLDER
 
 OWN = "sleeper Waiter Squatted Absent"
 """The agents of the token. The first is in another case, and the last is not configured."""
@@ -78,14 +78,14 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, 
         cluster.write(in_yaml(*list_agents(ports), agent("OtherRemoved", f"echo salary; {SLEEP}")), cluster_extra=extra)
         try:
             cluster.launch(wait_for=f"api on http://127.0.0.1:{port}")
-            wait_until(lambda: "gave_up" in {each["phase"] for each in cluster.status()["agents"]}, 60)
+            wait_until(lambda: "gave_up" in {each["phase"] for each in cluster.fetch_status()["agents"]}, 60)
             for name in ("OtherDeployed/1", "OtherRemoved/1", "Sleeper/1", "Sleeper/2", "Sleep/1"):
                 cluster.wait_for_member(name, "serving")
             assert api.post("/v1/run-now", select="OtherJob", wait=60).status == 424
             cluster.write(in_yaml(*list_agents(ports)), cluster_extra=extra)
             # The configuration comes into force, but not all of its members serve.
             assert api.post("/v1/apply", wait=60).status == 424
-            wait_until(lambda: "OtherRemoved" not in {each["agent"] for each in cluster.status()["agents"]}, 60)
+            wait_until(lambda: "OtherRemoved" not in {each["agent"] for each in cluster.fetch_status()["agents"]}, 60)
             cluster.write(in_yaml(*list_agents(ports, FAIL)), cluster_extra=extra)
             assert api.post("/v1/apply", wait=60).status == 424
             # Only now: a change that needs a missing program is refused.
@@ -154,8 +154,8 @@ def test__limited_token__gets_its_own_agents(api: ApiClient, team: ApiClient) ->
         assert {each["member"] for each in team.get(path, select=select).document["members"]} == own
     members = team.get("/v1/overview").document["members"]
     assert members.keys() == own
-    assert members["Waiter/1"]["reason"] == f"waits for {HIDDEN}"
-    assert members["Squatted/1"]["last_failure"].endswith(f"is taken by {HIDDEN}")
+    assert members["Waiter/1"]["reason"] == f"waits for {HIDDEN_PLACEHOLDER}"
+    assert members["Squatted/1"]["last_failure"].endswith(f"is taken by {HIDDEN_PLACEHOLDER}")
     explained = team.get("/v1/explain").document
     assert {each["subject"] for each in (explained, *explained["others"])} == {"Sleeper", "Waiter", "Squatted"}
     assert team.get("/v1/explain", select="Sleeper/2").document["output"][-1] == "own words"

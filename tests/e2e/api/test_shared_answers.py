@@ -11,27 +11,27 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.access.api_access import Permission, token_of
+from quaestor_actors.core.access.api_access import Permission, build_api_token
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.remarks import remark
-from quaestor_actors.web.api.documents import shared
-from quaestor_actors.web.api.operations import Asked
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.web.api.documents import coalesce_requests
+from quaestor_actors.web.api.operations import ApiRequest
 
 
 async def _nobody_leaves() -> bool:
     return False
 
 
-def asked(*selectors: str) -> Asked:
-    return Asked(
+def asked(*selectors: str) -> ApiRequest:
+    return ApiRequest(
         directory=Path("/nowhere"),
         hosts=("",),
-        token=token_of("test", "a token", Permission.READ),
+        token=build_api_token("test", "a token", Permission.READ),
         selectors=selectors,
         values={},
         headers={},
-        is_valid=lambda: True,
-        is_gone=_nobody_leaves,
+        is_token_valid=lambda: True,
+        is_disconnected=_nobody_leaves,
     )
 
 
@@ -39,14 +39,14 @@ def test__clients_that_come_during_an_answer__share_the_next_one() -> None:
     begun, may_end = Semaphore(0), Semaphore(0)
     answers = iter(range(10))
 
-    def look(_asked: Asked) -> dict[str, Any]:
+    def look(_asked: ApiRequest) -> dict[str, Any]:
         number = next(answers)
         begun.release()
         assert may_end.acquire(timeout=60)
         return {"number": number}
 
     async def ask() -> list[int]:
-        answer = shared(look)
+        answer = coalesce_requests(look)
         first = asyncio.ensure_future(answer(asked()))
         await asyncio.to_thread(begun.acquire)
         # These may have changed the cluster after the first answer was begun.
@@ -59,7 +59,7 @@ def test__clients_that_come_during_an_answer__share_the_next_one() -> None:
 
 def test__different_questions__have_different_answers() -> None:
     async def ask() -> list[Any]:
-        answer = shared(lambda one: {"selectors": one.selectors})
+        answer = coalesce_requests(lambda one: {"selectors": one.selectors})
         return [
             json.loads(each.body)["selectors"] for each in await asyncio.gather(answer(asked("a")), answer(asked("b")))
         ]
@@ -69,32 +69,32 @@ def test__different_questions__have_different_answers() -> None:
 
 def test__tokens_for_different_agents__have_different_answers() -> None:
     async def ask() -> list[Any]:
-        answer = shared(lambda one: {"agents": one.token.agents})
-        limited = replace(asked(), token=token_of("team", "another token", Permission.READ, ["Web"]))
+        answer = coalesce_requests(lambda one: {"agents": one.token.agents})
+        limited = replace(asked(), token=build_api_token("team", "another token", Permission.READ, ["Web"]))
         return [json.loads(each.body)["agents"] for each in await asyncio.gather(answer(asked()), answer(limited))]
 
     assert asyncio.run(ask()) == [[], ["Web"]]
 
 
 def test__remark_beside_the_data__is_in_the_document() -> None:
-    def look(_asked: Asked) -> dict[str, Any]:
-        remark("left out: a3")
+    def look(_asked: ApiRequest) -> dict[str, Any]:
+        emit_remark("left out: a3")
         return {"members": []}
 
-    answer = asyncio.run(shared(look)(asked()))
+    answer = asyncio.run(coalesce_requests(look)(asked()))
     assert json.loads(answer.body) == {"members": [], "remarks": ["left out: a3"]}
 
 
 def test__failed_answer__fails_for_every_client_and_is_not_kept() -> None:
     outcomes = iter([ConflictError("too early"), None])
 
-    def look(_asked: Asked) -> dict[str, Any]:
+    def look(_asked: ApiRequest) -> dict[str, Any]:
         if (error := next(outcomes)) is not None:
             raise error
         return {}
 
     async def ask() -> None:
-        answer = shared(look)
+        answer = coalesce_requests(look)
         with pytest.raises(ConflictError, match="too early"):
             await answer(asked())
         assert json.loads((await answer(asked())).body) == {}

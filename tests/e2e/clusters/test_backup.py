@@ -13,7 +13,7 @@ from testbed.floating_hosts import run_hosts
 from testbed.waiting import wait_until
 
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
-from quaestor_actors.core.hosts.cluster_keys import agreement_key
+from quaestor_actors.core.hosts.cluster_keys import build_agreement_key
 
 JOBS = """
 - {agentType: Tick, executablePath: echo, schedule: "* * * * * *"}
@@ -103,8 +103,8 @@ def test__total_loss_of_hosts__tokens_rise_and_records_return(tmp_path: Path):
         succeed(hosts["a1"], "restart", "Migrate@a1")
         succeed(hosts["a1"], "run-now", "Bills")
 
-        agreement = parse_agreement(etcd.ctl("get", "--print-value-only", agreement_key("test")))
+        agreement = parse_agreement(etcd.ctl("get", "--print-value-only", build_agreement_key("test")))
         others = {item: count for item, count in agreement.counts.items() if not item.endswith("a1")}
-        etcd.ctl("put", agreement_key("test"), format_agreement(replace(agreement, counts=others)))
+        etcd.ctl("put", build_agreement_key("test"), format_agreement(replace(agreement, counts=others)))
         refused = hosts["a1"].run("restore", str(file), "--yes")
         assert (refused.returncode, "does not list a1" in refused.stderr) == (5, True)

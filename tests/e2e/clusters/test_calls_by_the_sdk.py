@@ -26,7 +26,7 @@ TIMEOUT_S = 10.0
 def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[grpc.RpcError]]:
     """Call without pause until the block ends, and yield the failures."""
     # On a busy machine, the time of a question to the balancer says little.
-    monkeypatch.setattr(routing, "LONG", float("inf"))
+    monkeypatch.setattr(routing, "LONG_CALL_FACTOR", float("inf"))
     failures: list[grpc.RpcError] = []
     is_over = threading.Event()
     with (
@@ -44,10 +44,11 @@ def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[l
                     failures.append(error)
 
         calling = [threads.submit(call_without_pause) for _ in range(THREADS)]
-        choice = balancers.watches.find(SERVICE).choice
+        choice = balancers.watches.get_or_create(SERVICE).picker
         try:
             wait_until(
-                lambda: choice.listed and not choice.needs_balancer(is_short=True, may_skip=True), what="many calls"
+                lambda: choice.listed_members and not choice.needs_balancer(is_short=True, may_skip=True),
+                what="many calls",
             )
             yield failures
         finally:

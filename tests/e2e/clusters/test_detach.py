@@ -14,7 +14,7 @@ from support.directories import take_away
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
-from quaestor_actors.cli.commands.detach import LONGEST_LOG
+from quaestor_actors.cli.commands.detach import MAX_LOG_BYTES
 
 TIMEOUT_S = 60.0
 
@@ -42,7 +42,7 @@ def log(cluster: Cluster, name: str = "test") -> str:
 def test__detach__returns_when_all_serve_and_refuses_a_second_start(detached: Cluster) -> None:
     code, told = detach(detached)
     assert code == 0, told
-    status = detached.status()
+    status = detached.fetch_status()
     assert [member["state"] for member in status["members"]] == ["serving", "serving"]
     launcher = psutil.Process(status["launcher_pid"])
     assert f"test runs in the background (pid {launcher.pid}): 2/2 members serving" in told
@@ -63,13 +63,13 @@ def test__long_log__is_rotated_while_the_launcher_runs(detached: Cluster) -> Non
     assert detach(detached)[0] == 0
     path = Path(detached.environment["QUAESTOR_LOG_DIR"]) / "test" / "launcher.log"
     with path.open("ab") as file:
-        file.write(b"x" * LONGEST_LOG + b"\n")
+        file.write(b"x" * MAX_LOG_BYTES + b"\n")
     os.kill(detached.member("Worker/1")["pid"], signal.SIGKILL)
     wait_until(lambda: "killed by SIGKILL" in log(detached), TIMEOUT_S, "the news")
     assert path.stat().st_size < 10_000
     former = path.with_name("launcher.log.1")
     assert "all 2 members serve" in former.read_text()
-    assert former.stat().st_size > LONGEST_LOG
+    assert former.stat().st_size > MAX_LOG_BYTES
     assert former.stat().st_mode & 0o777 == 0o600
     take_away(path.parent)
     os.kill(detached.member("Worker/2")["pid"], signal.SIGKILL)
@@ -132,7 +132,7 @@ def test__detach__with_unreadable_files__starts_the_configuration_in_force_and_w
     detached.write("{{{")
     code, told = detach(detached)
     assert (code, "running test from its history" in told) == (0, True)
-    assert "not valid YAML" in detached.status()["refused"][0]
+    assert "not valid YAML" in detached.fetch_status()["refused"][0]
     detached.write(agents.replace("Web", "Shop"))
     detached.wait_for_member("Shop/1", "serving")
-    assert detached.status()["refused"] == []
+    assert detached.fetch_status()["refused"] == []

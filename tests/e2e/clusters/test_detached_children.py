@@ -11,8 +11,8 @@ import pytest
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
-from quaestor_actors.adapters.members.marks import find_marked
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.adapters.members.environment_tags import find_tagged_processes
 
 SERVER = """#!/usr/bin/env python3
 import subprocess, time
@@ -48,7 +48,7 @@ def test__detached_children__cluster_is_started_again_without_notes__all_go_on(c
 
     assert cluster.stop() == 0
     os.kill(lost, signal.SIGKILL)
-    wait_until(lambda: start_ticks(lost) is None, what="the end of a server")
+    wait_until(lambda: read_start_ticks(lost) is None, what="the end of a server")
     for notes in Path(cluster.environment["QUAESTOR_RUNTIME_DIR"]).glob("*/agents/*"):
         notes.unlink()
     cluster.launch()
@@ -56,7 +56,7 @@ def test__detached_children__cluster_is_started_again_without_notes__all_go_on(c
     assert cluster.member("Notebook/1")["pid"] == kept, "the server is taken for itself"
     assert cluster.member("Notebook/2")["pid"] not in {lost, *before}, "a job is no server"
     after = [*jobs(cluster, 1, servers=1), *jobs(cluster, 2, servers=2)]
-    assert [job for job in after if start_ticks(job) is None] == []
+    assert [job for job in after if read_start_ticks(job) is None] == []
 
 
 LEFT_BEHIND = """
@@ -76,7 +76,7 @@ LEFT_BEHIND = """
 def sleeps(cluster: Cluster) -> list[str]:
     """Return the durations of the sleeping processes of this cluster's members."""
     durations = []
-    for process in find_marked(cluster.environment["QUAESTOR_RUNTIME_DIR"]):
+    for process in find_tagged_processes(cluster.environment["QUAESTOR_RUNTIME_DIR"]):
         with suppress(FileNotFoundError, ProcessLookupError):
             # The command line of a process that is ending is empty.
             durations += Path(f"/proc/{process.pid}/cmdline").read_text().split("\0")[1:2]

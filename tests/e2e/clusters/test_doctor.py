@@ -26,7 +26,7 @@ from testbed.host_cluster import make_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.cli.doctor.etcd import of_endpoints
+from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
 from quaestor_actors.config import load_cluster
 
 TIMEOUT_S = 60.0
@@ -123,7 +123,7 @@ def test__taken_port_for_other_clients__is_found(cluster: Cluster, key: str) -> 
 def test__all_supervisors_killed__orphans_and_stale_files_are_found(cluster: Cluster) -> None:
     cluster.configure(shutdown_action="None")
     cluster.launch()
-    pids = [member["pid"] for member in cluster.status()["members"]]
+    pids = [member["pid"] for member in cluster.fetch_status()["members"]]
     admin = int((cluster.directory / "run" / "test" / "admin.pid").read_text().split()[0])
     assert cluster.launcher is not None
     cluster.launcher.kill()
@@ -200,7 +200,7 @@ def test__own_etcd_before_its_first_start__is_no_finding(cluster: Cluster) -> No
 def test__member_of_etcd_that_never_started__is_found_with_its_removal(tmp_path: Path) -> None:
     with run_etcd(tmp_path, "--strict-reconfig-check=false", size=2) as etcd:
         etcd.ctl("member", "add", "extra", "--peer-urls=http://127.0.0.9:1")
-        *_, found = of_endpoints([etcd.nodes[0].endpoint], None)
+        *_, found = check_etcd_endpoints([etcd.nodes[0].endpoint], None)
         assert "http://127.0.0.9:1 has never started" in found.what
         etcd.ctl(*found.remedy.partition("etcdctl ")[2].split())
         assert "127.0.0.9" not in etcd.ctl("member", "list")
@@ -311,7 +311,10 @@ def test__agent_removed_after_the_launcher_was_killed__its_members_are_found(clu
     # With the history, the next launcher would know the agent, and stop it.
     shutil.rmtree(cluster.directory / "log" / cluster.name / "history")
     cluster.launch()
-    assert f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}" in cluster.output
+    assert (
+        f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}"
+        in cluster.launcher_output_path
+    )
     found = findings(cluster)
     assert found["orphans"]["what"].startswith("Gone/1 is running without a supervisor")
     assert f"kill -- -{pid}" in found["orphans"]["remedy"]

@@ -14,7 +14,7 @@ from testbed.cluster import ROOT
 from testbed.host_cluster import PATIENCE_S, SLEEPERS, HostCluster, make_hosts, start_hosts
 from testbed.waiting import wait_until
 
-from quaestor_actors.operations.views.status import APPLY
+from quaestor_actors.operations.views.status import APPLY_ADVICE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -41,7 +41,7 @@ def add(host: HostCluster, agent: str) -> None:
 def test__different_configuration_and_scaled_agents__are_shown_until_they_match(two: list[HostCluster]) -> None:
     first, second = two
     start_hosts(two)
-    told = f"a1 and a2 have different configurations: {APPLY}"
+    told = f"a1 and a2 have different configurations: {APPLY_ADVICE}"
     assert first.run("hosts").stdout.splitlines()[0].split()[0] == "HOST"
     # The first host does not run the added agent itself.
     added = SLEEPERS.replace("Sleeper", "Other") + "  hosts: [a1]\n"
@@ -92,7 +92,7 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
             ("daemon/root/view.py", r"= package_version\(\)", "= '0.99.0'"),
             ("operations/views/status.py", r'        "scaled": [^\n]*\n', ""),
             ("operations/views/status.py", r", \*_scaled\(trees\)", ""),
-            ("core/crossing.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 1, 4"),
+            ("core/wire_message.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 1, 4"),
         ),
     )
     run_by(second, tmp_path / "other")
@@ -111,7 +111,7 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
 def test__host_of_an_incompatible_version__is_reported(tmp_path: Path, two: list[HostCluster]) -> None:
     first, second = two
     make_version(
-        tmp_path / "other", messages=(("core/crossing.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 4, 5"),)
+        tmp_path / "other", messages=(("core/wire_message.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 4, 5"),)
     )
     run_by(second, tmp_path / "other")
     for host in two:

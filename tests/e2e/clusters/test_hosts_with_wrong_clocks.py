@@ -9,17 +9,18 @@ import pytest
 from testbed.host_cluster import PATIENCE_S, HostCluster, make_hosts, see, start_hosts
 from testbed.waiting import wait_until
 
-from quaestor_actors.chaos.clock import WallClock
+from quaestor_actors.chaos.clock import AdjustableClock
 
 _AS_IT_SAYS = (
-    "import sys; from quaestor_actors.chaos.clock import go_by; go_by(sys.argv.pop(1)); del sys.argv[0]; "
+    "import sys; from quaestor_actors.chaos.clock import install_wall_clock; "
+    "install_wall_clock(sys.argv.pop(1)); del sys.argv[0]; "
     "from quaestor_actors.cli.main import main; main()"
 )
 
 
-def clock_of(host: HostCluster, folder: Path) -> WallClock:
+def clock_of(host: HostCluster, folder: Path) -> AdjustableClock:
     """Give all processes of a host a wall clock of their own."""
-    clock = WallClock(folder / f"{host.host}.clock")
+    clock = AdjustableClock(folder / f"{host.host}.clock")
     host.prefix = (sys.executable, "-c", _AS_IT_SAYS, str(clock.path))
     return clock
 

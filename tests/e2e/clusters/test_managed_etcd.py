@@ -14,7 +14,7 @@ from testbed.etcd import program
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.keeper.program import SETTINGS
+from quaestor_actors.adapters.keeper.program import DEFAULT_VARIABLES
 
 # The tests lose no power, and need a leader in a tenth of the usual time.
 HASTE = "--unsafe-no-fsync --heartbeat-interval 20 --election-timeout 200 --log-level warn"
@@ -77,7 +77,7 @@ def workers(cluster: Cluster) -> str:
 def test__etcd__serves_before_a_worker_starts(cluster: Cluster, etcd: Etcd) -> None:
     etcd.configure(workers=workers(cluster))
     cluster.launch()
-    told = [line.split()[1:3] for line in cluster.output.splitlines()]
+    told = [line.split()[1:3] for line in cluster.launcher_output_path.splitlines()]
     first_worker = min(told.index([f"Worker/{number}", "starting"]) for number in (1, 2))
     assert told.index(["KeyValueStore/1", "serving"]) < first_worker
     assert etcd.process.exe() == str(program("etcd"))
@@ -134,7 +134,10 @@ def test__variables_of_another_etcd__do_not_reach_ours(cluster: Cluster, etcd: E
     cluster.environment_extra |= {f"ETCD_{flag.upper().replace('-', '_')}": "1" for flag in flags}
     etcd.configure("environmentVariables: {ETCD_MAX_TXN_OPS: '200'}")
     cluster.launch()
-    assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {"ETCD_MAX_TXN_OPS", *SETTINGS}
+    assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {
+        "ETCD_MAX_TXN_OPS",
+        *DEFAULT_VARIABLES,
+    }
 
 
 def test__variable_beside_the_same_argument_of_the_user__does_not_reach_it(cluster: Cluster, etcd: Etcd) -> None:

@@ -11,7 +11,7 @@ from testbed.cluster import Cluster
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.core.xds.stream import Kind
+from quaestor_actors.core.xds.stream import ResourceKind
 
 TIMEOUT_S = 20.0
 REASON = "errors validating Cluster resource: lb_policy\n03:15:00 balancer failed"
@@ -31,7 +31,7 @@ def test__rejection__is_named_by_all_commands_until_the_client_accepts(cluster: 
         return clients[0]["state"] if clients else ""
 
     with AdsClient(port) as client:
-        client.follow(Kind.CLUSTER, "Worker")
+        client.follow(ResourceKind.CLUSTER, "Worker")
         response = client.receive(error=REASON)
         wait_until(lambda: state() == "rejects", TIMEOUT_S, "the rejection")
         cluster.wait_for_output(f"the cluster: {SHOWN}")

@@ -15,7 +15,7 @@ from testbed.groups import run_groups
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.cli.doctor.peers import of_version
+from quaestor_actors.cli.doctor.peers import check_daemon_version
 
 
 def spoil(package: Path) -> None:
@@ -43,14 +43,14 @@ def test__replaced_package__a_change_goes_on_and_a_restart_is_due(cluster: Clust
     cluster.write(sleeper(600))
     cluster.launch()
     cluster.prefix = ()
-    assert cluster.status()["restart_due"] is False
+    assert cluster.fetch_status()["restart_due"] is False
     before = cluster.member("Sleeper/1")["pid"]
 
     spoil(package)
     cluster.write(sleeper(601))
     assert cluster.run("apply", "--yes").returncode == 0
     assert cluster.member("Sleeper/1")["pid"] != before
-    assert cluster.status()["restart_due"] is True
+    assert cluster.fetch_status()["restart_due"] is True
     assert "restart due: " in cluster.run("status").stdout
     (remedy,) = find_restarts(cluster)
     assert f"`quaestor cluster -c {cluster.directory}`" in remedy
@@ -85,7 +85,10 @@ def test__replaced_package__a_new_tree_starts_with_parts_that_were_never_loaded(
     assert [api.get(path).status for path in ("/v1/openapi.json", "/v1/plan")] == [200, 200]
     with api.opened("GET", "/page/main.js", None) as page:
         assert page.status == 200
-    assert "Traceback" not in cluster.output + (cluster.directory / "log" / "test" / "system.log").read_text()
+    assert (
+        "Traceback"
+        not in cluster.launcher_output_path + (cluster.directory / "log" / "test" / "system.log").read_text()
+    )
 
 
 @pytest.mark.long
@@ -96,12 +99,12 @@ def test__replaced_package__the_peers_daemon_and_its_etcd_start_again(tmp_path: 
         assert groups.start_daemon(inside=inside).returncode == 0
         leader = groups.start("shop", "a", lease_s=30)
         leader.expect(leads=True)
-        assert not list(of_version(groups.show(), installed=groups.show()["version"]))
+        assert not list(check_daemon_version(groups.show(), installed=groups.show()["version"]))
 
         spoil(package)
         os.kill(groups.daemon(), signal.SIGKILL)
         wait_until(lambda: leader.ask("term.write('bills', '1')").get("answer", ...) is None, what="a write")
         assert leader.ask("cluster.state('stock').get('pears')")["answer"] is None
-        (finding,) = of_version(groups.show(), installed=groups.show()["version"])
+        (finding,) = check_daemon_version(groups.show(), installed=groups.show()["version"])
         assert str(package) in finding.what
         assert "Traceback" not in (groups.folder / "daemon.log").read_text()

@@ -41,14 +41,14 @@ def test__status__loads_neither_grpc_nor_the_machines(running: Cluster) -> None:
     assert {"quaestor_actors.core.tree.child_actors", "quaestor_actors.core.spec"} & ours == set()
     assert {"quaestor_actors.actors.messages.launcher", "quaestor_actors.cli.terminal.watch_mode"} & ours == set()
     # No cluster has left members, so nobody looks at every process of the machine.
-    assert "quaestor_actors.adapters.members.marks" not in ours
+    assert "quaestor_actors.adapters.members.environment_tags" not in ours
 
 
 def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(running: Cluster) -> None:
     def found() -> set[str] | None:
         loaded = loaded_by(running, "status", handover="")
         # On a very busy machine the launcher may be too late, and the command runs in its own process.
-        return None if "quaestor_actors.cli.verbs" in loaded else loaded
+        return None if "quaestor_actors.cli.dispatch" in loaded else loaded
 
     loaded = wait_until(found, what="the launcher to run a command") or set()
     assert {name for name in loaded if name.startswith("quaestor_actors.")} == {
@@ -67,7 +67,7 @@ def test__help__loads_no_verb(cluster: Cluster) -> None:
         "quaestor_actors.cli",
         "quaestor_actors.cli.handover",
         "quaestor_actors.cli.main",
-        "quaestor_actors.cli.verbs",
+        "quaestor_actors.cli.dispatch",
         "quaestor_actors.errors",
         "quaestor_actors.operations",
         "quaestor_actors.operations.advice",

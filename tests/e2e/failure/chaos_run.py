@@ -13,10 +13,10 @@ from typing import Any
 from testbed.cluster import QUAESTOR, make_cluster
 
 from quaestor_actors.chaos.cluster import ChaosCluster
-from quaestor_actors.chaos.disk import LockedDisk
-from quaestor_actors.chaos.plan import PlannedFault, Step
-from quaestor_actors.chaos.run import RunResult, run
-from quaestor_actors.cli.commands.chaos import tree_of
+from quaestor_actors.chaos.disk import WriteProtectedDisk
+from quaestor_actors.chaos.plan import ChaosStep, PlannedFault
+from quaestor_actors.chaos.run import RunResult, run_chaos_plan
+from quaestor_actors.cli.commands.chaos import fetch_tree
 from quaestor_actors.config import CLUSTER_FILE
 
 COMMAND_TIMEOUT_S = 110.0
@@ -29,10 +29,13 @@ def carry_out(folder: Path, *steps: Sequence[PlannedFault], edit: Callable[[str]
     """
     file = make_cluster(folder).directory / CLUSTER_FILE
     file.write_text(edit(file.read_text()))
-    plan = [Step(number=number, pause_s=0.0, actions=tuple(actions)) for number, actions in enumerate(steps, start=1)]
-    with ChaosCluster(folder, environ=os.environ, ask=tree_of, make_disk=LockedDisk) as cluster:
+    plan = [
+        ChaosStep(number=number, delay_s=0.0, planned_faults=tuple(actions))
+        for number, actions in enumerate(steps, start=1)
+    ]
+    with ChaosCluster(folder, environ=os.environ, fetch_tree=fetch_tree, make_disk=WriteProtectedDisk) as cluster:
         # pytest shows the timeline if an assertion fails.
-        return run(cluster, plan, seconds=None, say=print)
+        return run_chaos_plan(cluster, plan, seconds=None, print_line=print)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -19,14 +19,14 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from queue import Empty, SimpleQueue
 
-from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerServing, Notice
+from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerServing
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.owner_record import Owner
-from quaestor_actors.core.registry.registrar_state import Event, NotifyFollowers, RegistrarRules, Warn
+from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.registry.registrar_state import Event, LogWarning, NotifyFollowers, RegistrarRules
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE, Store
-from quaestor_actors.core.store_requests import ClockAdvanced, refresh_pause_s
+from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +47,7 @@ def registrar_role(pipe: Connection, stores: Sequence[Store] = ()) -> None:
     link = StoreThread(
         stores or [_etcd(start)],
         prefix=location_key.PREFIX,
-        owner=Owner(cluster="site", host=socket.gethostname(), pid=os.getpid()),
+        owner=LeaseOwner(cluster="site", host=socket.gethostname(), pid=os.getpid()),
         on_event=events.put,
         on_crash=events.put,
     )
@@ -63,7 +63,7 @@ def _decide(
     pipe: Connection, link: StoreThread, events: SimpleQueue[Event | BaseException | None], start: RegistrarStart
 ) -> None:
     rules = RegistrarRules(ttl_s=start.ttl_s, refresh_s=min(RegistrarRules().refresh_s, start.ttl_s / 5))
-    state = registrar.create(now=time.monotonic(), lease=start.lease)
+    state = registrar.create_registrar(now=time.monotonic(), lease=start.lease)
     event: Event | None = ClockAdvanced()
     while event is not None:
         now, lease = time.monotonic(), state.lease
@@ -72,13 +72,13 @@ def _decide(
             match effect:
                 case NotifyFollowers():
                     pipe.send(effect)
-                case Warn():
+                case LogWarning():
                     logging.getLogger("registrar").warning("%s", effect.text)
                 case _:
                     link.perform(effect)
         if state.lease not in {lease, NO_LEASE}:
             pipe.send(state.lease)
-        event = _next(events, registrar.next_deadline(state, now, rules))
+        event = _next(events, registrar.compute_next_deadline(state, now, rules))
 
 
 def _etcd(start: RegistrarStart) -> Store:
@@ -86,7 +86,7 @@ def _etcd(start: RegistrarStart) -> Store:
     from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
     assert start.store is not None
-    patience_s = refresh_pause_s(start.ttl_s)
+    patience_s = compute_refresh_interval_s(start.ttl_s)
     return EtcdStore(start.store, environ={}, log=logging.getLogger("etcd"), keep_alive_timeout_s=patience_s)
 
 
@@ -113,19 +113,19 @@ def balancer_role(pipe: Connection) -> None:
     """Act like the balancer actor: send the port, follow the registrations, and report when it serves."""
     spec: BalancerSpec = pipe.recv()
 
-    def noticed(notice: Notice) -> None:
+    def noticed(notice: BalancerNotice) -> None:
         if isinstance(notice, BalancerServing):
             pipe.send("serving")
 
-    balancer = Balancer(spec, on_notice=noticed, on_crash=_crash)
+    balancer = BalancerServer(spec, on_notice=noticed, on_crash=_crash)
     pipe.send(balancer.start())
     try:
         while True:
             tell: NotifyFollowers = pipe.recv()
-            if tell.whole:
-                balancer.set_registrations(tell.added)
+            if tell.is_snapshot:
+                balancer.set_registrations(tell.added_registrations)
             else:
-                balancer.change_registrations(added=tell.added, removed=tell.removed)
+                balancer.change_registrations(added=tell.added_registrations, removed=tell.removed_locations)
     except EOFError:
         balancer.stop()
 

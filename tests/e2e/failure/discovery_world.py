@@ -29,7 +29,11 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.location import Location, Registration
-from quaestor_actors.core.registry.registrar_state import NotifyFollowers, OwnChanged, OwnComplete
+from quaestor_actors.core.registry.registrar_state import (
+    NotifyFollowers,
+    OwnRegistrationsChanged,
+    OwnRegistrationsComplete,
+)
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.rpc import load_reporting_pb2_grpc, service_discovery_pb2, service_discovery_pb2_grpc
@@ -163,14 +167,14 @@ class Site:
         self.balancer = ProcessPart("balancer")
         self.balancer.pipe.send(BalancerSpec(host_name="127.0.0.1", port=0))
 
-    def begin(self) -> None:
+    def submit_request(self) -> None:
         """Start the registrar; a successor goes on with the lease."""
         self._is_told = threading.Event()
         self.registrar = self._start_registrar()
         pipe = self.registrar.pipe
         pipe.send(RegistrarStart(store=self._start.store, ttl_s=self._start.ttl_s, lease=self._lease))
-        pipe.send(OwnChanged(added=tuple(self.own.values())))
-        pipe.send(OwnComplete())
+        pipe.send(OwnRegistrationsChanged(added_registrations=tuple(self.own.values())))
+        pipe.send(OwnRegistrationsComplete())
         self._relay = threading.Thread(target=self._pass_on, args=(pipe, self._is_told))
         self._relay.start()
 
@@ -178,12 +182,14 @@ class Site:
         """Wait for the first registrations from the registrar."""
         assert self._is_told.wait(PATIENCE_S)
 
-    def change(self, *, added: Sequence[Registration] = (), removed: Sequence[Location] = ()) -> None:
+    def update_join_request(self, *, added: Sequence[Registration] = (), removed: Sequence[Location] = ()) -> None:
         """Register and deregister."""
         for location in removed:
             del self.own[location]
         self.own.update({each.location: each for each in added})
-        self.registrar.pipe.send(OwnChanged(added=tuple(added), removed=tuple(removed)))
+        self.registrar.pipe.send(
+            OwnRegistrationsChanged(added_registrations=tuple(added), removed_locations=tuple(removed))
+        )
 
     def end_registrar(self) -> None:
         """End it without any last message."""
@@ -207,9 +213,9 @@ class Site:
 def _in_short(word: NotifyFollowers | int) -> str:
     if not isinstance(word, NotifyFollowers):
         return f"has the lease {word:x}"
-    added = (f"{each.location.port} (incarnation {each.incarnation})" for each in word.added)
-    removed = (str(each.port) for each in word.removed)
-    return f"tells{' the whole' if word.whole else ''}: + {' '.join(added)} - {' '.join(removed)}"
+    added = (f"{each.location.port} (incarnation {each.incarnation})" for each in word.added_registrations)
+    removed = (str(each.port) for each in word.removed_locations)
+    return f"tells{' the whole' if word.is_snapshot else ''}: + {' '.join(added)} - {' '.join(removed)}"
 
 
 class Clients:
@@ -286,9 +292,9 @@ class World:
         began = time.monotonic()
         match cause:
             case Cause.REGISTERED:
-                site.change(added=[worker.next_registration()])
+                site.update_join_request(added=[worker.next_registration()])
             case Cause.DEREGISTERED:
-                site.change(removed=[worker.location])
+                site.update_join_request(removed=[worker.location])
             case Cause.DIED:
                 worker.die()
             case Cause.STARTED:
@@ -331,7 +337,7 @@ class World:
     def _restart(self, site: Site) -> None:
         with self.outage("the registrar is away", site=site.name):
             site.end_registrar()
-            site.begin()
+            site.submit_request()
             site.await_told()
 
 
@@ -358,7 +364,7 @@ def run_world(
             stack.callback(site.balancer.end)
         ports = [site.balancer.pipe.recv() for site in world.sites]
         for site in world.sites:
-            site.begin()
+            site.submit_request()
             stack.callback(site.end_registrar)
         for number, worker in enumerate(workers):
             world.do(number, Cause.STARTED)

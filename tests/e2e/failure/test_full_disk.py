@@ -12,9 +12,9 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.history import History
+from quaestor_actors.adapters.records.history import HistoryStore
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord, write_atomically
-from quaestor_actors.core.changes.history import Result
+from quaestor_actors.core.changes.history import ConfigurationOutcome
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.transport.cookie import COOKIE_BYTES, load_cookie, load_or_create_cookie
@@ -61,7 +61,7 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
     assert "members are kept, but commands do not find this cluster" in printed[0]
 
     def is_published() -> bool:
-        publication.keep()
+        publication.restore_if_due()
         return runtime_directory.read_system_record(tmp_path) == RECORD
 
     wait_until(is_published, what="the record")
@@ -73,8 +73,8 @@ def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_
     publication = RuntimeFiles(tmp_path, lambda _: None, lock=lock)
     with full_disk():
         publication.publish(RECORD)
-    publication.remove(runtime_directory.SYSTEM_NAME)
-    wait_until(lambda: publication.keep() or publication.retry_at is None, what="another try")
+    publication.remove(runtime_directory.SYSTEM_FILE_NAME)
+    wait_until(lambda: publication.restore_if_due() or publication.retry_at is None, what="another try")
     assert runtime_directory.read_system_record(tmp_path) is None
 
 
@@ -87,12 +87,14 @@ def test__first_cookie__full_disk__is_used_and_does_not_block_the_next_start(tmp
 
 
 def test__history__full_disk__keeps_the_configuration_in_memory_and_writes_it_later(tmp_path: Path) -> None:
-    history = History(tmp_path / "history")
+    history = HistoryStore(tmp_path / "history")
     configuration = Configuration(files={"/a.yml": b"agents: []"}, folder="/", links={}, digest="a")
     with full_disk():
-        good = history.judge(history.add(configuration, by="anna", how="launched"), Result.GOOD)
-        assert history.fault.endswith(": File too large")
+        good = history.record_result(
+            history.add_entry(configuration, by="anna", how="launched"), ConfigurationOutcome.GOOD
+        )
+        assert history.write_error.endswith(": File too large")
         assert history.read().in_force == good
-    trial = history.add(configuration, by="anna", how="apply")
-    assert (history.fault, trial.former) == ("", good.number)
-    assert History(tmp_path / "history").read().entries == (good, trial)
+    trial = history.add_entry(configuration, by="anna", how="apply")
+    assert (history.write_error, trial.former) == ("", good.number)
+    assert HistoryStore(tmp_path / "history").read().entries == (good, trial)

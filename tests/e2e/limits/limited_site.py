@@ -25,7 +25,7 @@ from testbed.cluster import QUAESTOR
 from testbed.command_line import quaestor
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 
 GROUPS = Path("/sys/fs/cgroup")
 HAS_SYSTEMD = Path("/run/systemd/system").is_dir()
@@ -192,7 +192,7 @@ def processor_share(group: Path, seconds: float = 5.0) -> float:
 
 
 def is_alive(pid: int) -> bool:
-    return start_ticks(pid) is not None
+    return read_start_ticks(pid) is not None
 
 
 def command_in(message: str, word: str) -> str:

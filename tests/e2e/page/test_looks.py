@@ -20,7 +20,7 @@ from testbed.browser import MISFITS, SIZES, open_member, opened, press, row, set
 from testbed.cluster import ROOT
 from testbed.shop import Shop, running_shop, usual_agents
 
-from quaestor_actors.adapters.records.usage_ring import SPAN_S, STEP_S, write_samples
+from quaestor_actors.adapters.records.usage_ring import RETENTION_S, SAMPLE_INTERVAL_S, write_samples
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -83,10 +83,12 @@ def barriers(page: Page) -> list[str]:
 def make_up_an_hour(host: Path, member: str, memory_bytes: int) -> None:
     """Write the hour before the test: a load that comes and goes, and memory that grows until a restart."""
     now, chance = time.time(), random.Random(1)
-    for step in range(2, int(SPAN_S / STEP_S)):
+    for step in range(2, int(RETENTION_S / SAMPLE_INTERVAL_S)):
         load = 0.45 + 0.2 * math.sin(step / 7) + chance.uniform(-0.06, 0.06)
         memory = memory_bytes * (1 - step / 200 if step < 25 else 2.1 - step / 55)
-        write_samples(host / "log" / "shop", now - step * STEP_S, {member: (round(3 * load, 1), int(memory), load)})
+        write_samples(
+            host / "log" / "shop", now - step * SAMPLE_INTERVAL_S, {member: (round(3 * load, 1), int(memory), load)}
+        )
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="axe is not installed; `make test-long` installs it")

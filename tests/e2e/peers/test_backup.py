@@ -68,7 +68,7 @@ def test__backup__total_loss__restore__the_data_are_back_and_no_number_falls(gro
             assert early.token < token
             for number in range(30):
                 stock["weed"] = number % 2
-            assert stock.revision > read_backup(file).highest
+            assert stock.revision > read_backup(file).highest_revision
             refused = quaestor("backup", str(file))
             assert (refused.code, "may have data that are lost" in refused.err) == (5, True)
             unasked = quaestor("restore", str(file))
@@ -137,7 +137,7 @@ def test__restore__killed__nobody_leads_or_writes_meanwhile_and_it_can_be_repeat
 
 
 def test__restore__the_leaders_work_does_not_end__changes_nothing(groups: Groups, tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(restore, "TAKE_OVER_S", 0.3)
+    monkeypatch.setattr(restore, "TAKE_OVER_TIMEOUT_S", 0.3)
     write_stock(tmp_path / "shop.backup", 1)
     answers = []
     with Cluster("shop", "a") as member:
@@ -174,7 +174,7 @@ def test__backup__moves_from_an_external_etcd_to_three_machines_and_to_one(hosts
     for member in members:
         wait_until(lambda: member.ask("cluster.state('stock').copy()")["answer"] == STOCK)  # noqa: B023 - called at once
     token = wait_until(lambda: max(member.ask(TERM)["answer"] for member in members))
-    assert token > read_backup(file).highest
+    assert token > read_backup(file).highest_revision
     succeed("backup", file)
     with run_groups(tmp_path / "last") as last:
         monkeypatch.setenv("QUAESTOR_PEERS_DIR", str(last.folder))
@@ -202,7 +202,7 @@ def test__restore__the_first_term_begins_with_a_copy_that_has_all_of_it(groups: 
     write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
     with Cluster("shop", "a", lease_s=60), Cluster("shop", "b", lease_s=60) as member:
         stock, counts = member.state("stock"), []
-        with member._membership.waking(lambda: member.term and counts.append(len(stock))):
+        with member._membership.register_waker(lambda: member.term and counts.append(len(stock))):
             # The member reads nothing meanwhile, so the daemon cannot send it all values.
             with member._membership.lock:
                 succeed("restore", tmp_path / "file", "--yes")

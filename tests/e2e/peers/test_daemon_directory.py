@@ -17,8 +17,8 @@ from support.small_disks import small_disk, why_not
 from testbed.groups import Groups, processes_in, run_groups
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
-from quaestor_actors.cluster import door
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.cluster import control_socket
 
 STARTS = 10
 
@@ -43,7 +43,7 @@ def test__a_member_of_a_cluster_starts_the_daemon__the_daemon_does_not_count_as_
 def test__without_members__the_daemon_ends_and_the_next_member_starts_another(groups: Groups) -> None:
     groups.start_daemon("--idle", "0.5")
     daemon = groups.daemon()
-    wait_until(lambda: start_ticks(daemon) is None, what="the end of the daemon")
+    wait_until(lambda: read_start_ticks(daemon) is None, what="the end of the daemon")
     groups.start("shop", "a").expect(leads=True)
 
 
@@ -78,7 +78,7 @@ def test__the_socket_is_removed__the_leader_goes_on_at_the_next_daemon(groups: G
     token = leader.expect(leads=True)["token"]
     daemon = groups.daemon()
     (groups.folder / "socket").unlink()
-    wait_until(lambda: start_ticks(daemon) is None, what="the end of the daemon")
+    wait_until(lambda: read_start_ticks(daemon) is None, what="the end of the daemon")
     wait_until(lambda: groups.group().get("leader"), what="the next daemon")
     assert groups.group()["leader"]["token"] == token
     assert leader.changes() == []
@@ -96,7 +96,7 @@ def test__few_files_may_be_open__the_daemon_refuses_a_member_and_says_why(groups
     subprocess.run(["sh", "-c", start], check=True)
     with ExitStack() as stack:
         for _ in range(75):
-            stack.enter_context(closing(door.connect(str(groups.folder))))
+            stack.enter_context(closing(control_socket.connect(str(groups.folder))))
         assert "raise that limit (ulimit -Hn)" in groups.join("shop")["reason"]
     groups.start("shop", "a").expect(leads=True)
 

@@ -13,7 +13,7 @@ from testbed.etcd import EtcdCluster, program, run_etcd
 from testbed.groups import Groups
 from testbed.waiting import PATIENCE_S, wait_until
 
-from quaestor_actors.cluster import door
+from quaestor_actors.cluster import control_socket
 
 ROOT = "--user=root:root"
 BY_TLS = ("--insecure-transport=false", "--insecure-skip-tls-verify")
@@ -62,7 +62,7 @@ def test__two_of_three_etcds_are_killed__nobody_leads_until_one_is_back(groups: 
 
 def test__etcd_has_ended__a_member_can_leave_all_the_same(groups: Groups, tmp_path: Path) -> None:
     groups.start_daemon()
-    with run_etcd(tmp_path) as etcd, closing(door.connect(str(groups.folder))) as member:
+    with run_etcd(tmp_path) as etcd, closing(control_socket.connect(str(groups.folder))) as member:
         member.send({"join": {"group": "shop", "etcd": {"endpoints": endpoints(etcd)}}})
         while "leads" not in (member.receive(PATIENCE_S) or {}):
             pass

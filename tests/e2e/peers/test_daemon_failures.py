@@ -11,7 +11,7 @@ from testbed.etcd import run_etcd
 from testbed.groups import Groups, run_groups
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 
 KILLS = 5
 LONG_LEASE_S = 30.0
@@ -63,7 +63,7 @@ def test__the_daemon_and_its_parent_are_killed__the_next_one_has_the_same_leader
     parent = psutil.Process(daemon).ppid()
     for pid in (parent, daemon):
         os.kill(pid, signal.SIGKILL)
-    wait_until(lambda: start_ticks(etcd) is None, what="the end of etcd")
+    wait_until(lambda: read_start_ticks(etcd) is None, what="the end of etcd")
     wait_until(lambda: groups.group().get("peers", [{}])[0].get("is_here"), what="the member at the next daemon")
     assert groups.group()["leader"]["token"] == token
 

@@ -16,7 +16,7 @@ from testbed.groups import Groups, MemberProcess
 from testbed.namespaces import run_namespace, why_not
 from testbed.waiting import wait_until
 
-from quaestor_actors.cluster import door
+from quaestor_actors.cluster import control_socket
 
 MEMBERS = 200
 NOW = "__import__('time').time()"
@@ -41,15 +41,15 @@ def expect_renewals(leader: MemberProcess) -> None:
 def test__hundreds_of_members_join_at_once__all_know_each_other(groups: Groups) -> None:
     groups.start_daemon("--etcd")
     with ExitStack() as stack:
-        doors = [stack.enter_context(closing(door.connect(str(groups.folder)))) for _ in range(MEMBERS)]
+        doors = [stack.enter_context(closing(control_socket.connect(str(groups.folder)))) for _ in range(MEMBERS)]
         for number, each in enumerate(doors):
             each.send({"join": {"group": "shop", "identifier": f"m{number}", "lease_s": 60}})
-        known: dict[door.Door, set[str]] = {each: set() for each in doors}
+        known: dict[control_socket.DaemonConnection, set[str]] = {each: set() for each in doors}
 
         def is_whole() -> bool:
             for each in select.select(doors, [], [], 1.0)[0]:
                 assert each.read()
-                for message in each.messages():
+                for message in each.iter_messages():
                     fields: dict[str, Any] = next(iter(message.values()))
                     new = fields.get("peers", []) + fields.get("changed", [])
                     known[each].update(peer["identifier"] for peer in new)
@@ -146,7 +146,7 @@ def test__a_dns_server_does_not_answer__other_members_notice_nothing(groups: Gro
             server.stdout.readline()
             script = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
             groups.start_daemon(inside=[*namespace.prefix, "sh", "-c", script, str(names)])
-            with closing(door.connect(str(groups.folder))) as waiting:
+            with closing(control_socket.connect(str(groups.folder))) as waiting:
                 waiting.send({"join": {"group": "far", "etcd": {"endpoints": ["etcd.example:2379"]}}})
                 leader = groups.start("shop", "a", lease_s=2)
                 leader.expect(leads=True)

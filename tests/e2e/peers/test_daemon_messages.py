@@ -10,7 +10,7 @@ from typing import Any
 from testbed.groups import Groups
 from testbed.waiting import PATIENCE_S
 
-from quaestor_actors.cluster import door
+from quaestor_actors.cluster import control_socket
 
 LINES = {
     b"join": "Expecting value",
@@ -49,7 +49,7 @@ REQUESTS: tuple[tuple[str, dict[str, Any], str], ...] = (
 def connect(groups: Groups) -> socket.socket:
     """Connect to the daemon."""
     connected = socket.socket(socket.AF_UNIX)
-    with door.short_address(str(groups.folder), door.SOCKET_NAME) as address:
+    with control_socket.open_short_address(str(groups.folder), control_socket.SOCKET_NAME) as address:
         connected.connect(address)
     return connected
 
@@ -73,7 +73,7 @@ def test__each_bad_message_of_a_stranger_is_refused_with_its_reason(groups: Grou
 
 def test__each_bad_request_of_a_member_fails_with_its_reason_and_the_member_stays(groups: Groups) -> None:
     groups.start_daemon()
-    with closing(door.connect(str(groups.folder))) as member:
+    with closing(control_socket.connect(str(groups.folder))) as member:
         member.send({"join": {"group": "shop", "identifier": "a"}})
         while "leads" not in (member.receive(PATIENCE_S) or {}):
             pass
@@ -88,7 +88,7 @@ def test__each_bad_request_of_a_member_fails_with_its_reason_and_the_member_stay
 
 def test__a_member_without_etcd_asks_and_leaves_at_once__the_daemon_goes_on(groups: Groups) -> None:
     groups.start_daemon()
-    with closing(door.connect(str(groups.folder))) as member:
+    with closing(control_socket.connect(str(groups.folder))) as member:
         member.send({"join": {"group": "shop", "host": "localhost", "etcd": {"endpoints": ["localhost:1"]}}})
         member.send({"ask": {"id": 1, "key": "k", "to": "b", "timeout_s": 1, "until": 0, "body": "1"}})
         member.send({"tell": {"to": None, "body": "1"}})

@@ -15,8 +15,8 @@ import pytest
 from testbed.groups import Groups
 from testbed.waiting import PATIENCE_S
 
-from quaestor_actors.cluster import door
-from quaestor_actors.cluster.door import Door
+from quaestor_actors.cluster import control_socket
+from quaestor_actors.cluster.control_socket import DaemonConnection
 
 DOCUMENT = Path(__file__).parents[3] / "docs/peers-protocol.md"
 
@@ -24,7 +24,7 @@ DOCUMENT = Path(__file__).parents[3] / "docs/peers-protocol.md"
 class Client:
     """A process that speaks the protocol."""
 
-    def __init__(self, connection: Door) -> None:
+    def __init__(self, connection: DaemonConnection) -> None:
         self._connection = connection
         self.fields: dict[str, set[str]] = {}
         """The fields of each message so far, by its name."""
@@ -52,7 +52,10 @@ def documented(section: str) -> dict[str, set[str]]:
 @pytest.mark.long
 def test__each_message_of_the_daemon_has_the_documented_fields(groups: Groups) -> None:
     groups.start_daemon("--etcd")
-    with closing(door.connect(str(groups.folder))) as first, closing(door.connect(str(groups.folder))) as second:
+    with (
+        closing(control_socket.connect(str(groups.folder))) as first,
+        closing(control_socket.connect(str(groups.folder))) as second,
+    ):
         a, b = Client(first), Client(second)
         a.send("join", group="shop", identifier="a", lease_s=60)
         token = a.expect("leads")["token"]
@@ -96,9 +99,9 @@ def test__each_message_of_the_daemon_has_the_documented_fields(groups: Groups) -
 
 def test__daemon_refuses_a_connection_before_the_first_message__the_reason_can_be_read(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(tmp_path / door.SOCKET_NAME))
+        listener.bind(str(tmp_path / control_socket.SOCKET_NAME))
         listener.listen()
-        with closing(door.connect(str(tmp_path))) as connection:
+        with closing(control_socket.connect(str(tmp_path))) as connection:
             accepted, _ = listener.accept()
             with accepted:
                 accepted.sendall(b'{"refused": {"kind": "input", "reason": "full"}}\n')

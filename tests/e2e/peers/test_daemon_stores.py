@@ -16,7 +16,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME, write_atomically
 from quaestor_actors.cluster import Cluster, ClusterError
-from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, HostSpec
 
@@ -24,7 +24,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, H
 def mark_of_member(folder: Path, spec: ClusterSpec) -> str:
     """Return the mark of a member of a cluster that runs with this specification."""
     folder.mkdir()
-    (folder / store_file.NAME).write_bytes(store_file.text_of(spec, {}))
+    (folder / store_file.STORES_FILE_NAME).write_bytes(store_file.serialize_stores(spec, {}))
     return f"{folder}/agents/Worker Worker/2 1 5161"
 
 
@@ -82,7 +82,9 @@ def test__the_cluster_switches_its_etcd_to_tls__the_leader_goes_on_in_it(
             node.plan = replace(node.plan, scheme="https", flags=("--cert-file", certificate, "--key-file", key))
             node.start()
             store = etcd.spec(use_tls=True, tls=ClientTls(ca_certificate_file=authority.root_file))
-            (tmp_path / "cluster" / store_file.NAME).write_bytes(store_file.text_of(replace(spec, stores=(store,)), {}))
+            (tmp_path / "cluster" / store_file.STORES_FILE_NAME).write_bytes(
+                store_file.serialize_stores(replace(spec, stores=(store,)), {})
+            )
             wait_until(lambda: (groups.show() or {})["stores"][0]["tls"], what="the change in the daemon")
             with Cluster("shop", "b", lease_s=60) as other:
                 other.state("stock")["pear"] = 1
@@ -100,10 +102,10 @@ def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: 
             mark = mark_of_member(tmp_path / host.name, spec if host.name == "a1" else replace(spec, hosts=()))
             write_atomically(tmp_path / host.name / COOKIE_COPY_NAME, host.name * 16)
             wish = {"group": "shop", "identifier": host.name, "member": mark}
-            members.append(Membership(wish, folder=str(daemon.folder)))
+            members.append(GroupMembership(wish, directory=str(daemon.folder)))
         sender, receiver = members
         received: list[object] = []
-        receiver.take_messages(received.append)
+        receiver.set_message_handler(received.append)
 
         def is_delivered() -> bool:
             sender.post({"tell": {"to": "a2", "body": "1"}})
@@ -111,7 +113,7 @@ def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: 
 
         try:
             wait_until(lambda: all(len(each.view.peers) == 2 for each in members), what="both members")
-            write_atomically(tmp_path / "a2" / store_file.NAME, store_file.text_of(spec, {}))
+            write_atomically(tmp_path / "a2" / store_file.STORES_FILE_NAME, store_file.serialize_stores(spec, {}))
             wait_until(lambda: "other hosts reach" in (others.folder / "daemon.log").read_text(), what="a link")
             write_atomically(tmp_path / "a2" / COOKIE_COPY_NAME, "a1" * 16)
             wait_until(is_delivered, what="a message")
@@ -202,5 +204,5 @@ def test__own_etcd_has_lost_its_log__the_daemon_says_so(groups: Groups) -> None:
     groups.end()
     for file in groups.folder.glob("etcd/member/wal/*.wal"):
         file.unlink()
-    groups.begin("shop", "b")
+    groups.submit_request("shop", "b")
     wait_until(lambda: "its log is gone" in str(groups.show()), what="the reason")

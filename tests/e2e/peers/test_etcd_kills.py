@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 from testbed.etcd import EtcdCluster, EtcdNode, program, run_etcd
 
-from quaestor_actors.adapters.etcd.members import EtcdMembers
+from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.adapters.keeper.care import EtcdCare
+from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.core.etcd import upkeep
-from quaestor_actors.core.etcd.faults import careful_arguments
+from quaestor_actors.core.etcd.known_bugs import list_workaround_arguments
 from quaestor_actors.core.store import Put, StoreError
-from quaestor_actors.peers.own_etcd import RULES
-from quaestor_actors.util.etcd_program import version_of
+from quaestor_actors.peers.own_etcd import UPKEEP_RULES
+from quaestor_actors.util.etcd_program import detect_etcd_version
 
 KILLS = 4
 WRITERS = 12
@@ -35,12 +35,12 @@ LOOKED_AT_ALL = etcdrpc.Compare(
 that was started without care has forgotten the change."""
 
 
-class SlowStore(EtcdMembers):
+class SlowStore(EtcdAdminClient):
     """An `EtcdStore` whose changes keep the server busy for some time."""
 
     async def put_slowly(self, key: str) -> None:
         put = etcdrpc.RequestOp(request_put=etcdrpc.PutRequest(key=key.encode()))
-        await self._change(lambda server: server.kv.Txn, etcdrpc.TxnRequest(compare=[LOOKED_AT_ALL], success=[put]))
+        await self._send_write(lambda server: server.kv.Txn, etcdrpc.TxnRequest(compare=[LOOKED_AT_ALL], success=[put]))
 
 
 @asynccontextmanager
@@ -82,7 +82,7 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
     async def attend(node: EtcdNode) -> None:
         """Do what the peers daemon of each host does."""
         async with connected(cluster, node) as store:
-            caring = asyncio.create_task(EtcdCare(store, RULES).run())
+            caring = asyncio.create_task(EtcdMaintainer(store, UPKEEP_RULES).run())
             await is_killed.wait()
             assert caring.cancel()
 
@@ -95,8 +95,8 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
 def test__a_server_is_killed_under_load__it_has_all_that_was_confirmed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    monkeypatch.setattr(upkeep, "PAUSE_S", LOOK_S)
-    arguments = careful_arguments(version_of(str(program("etcd"))), is_attended=True)
+    monkeypatch.setattr(upkeep, "CHECK_INTERVAL_S", LOOK_S)
+    arguments = list_workaround_arguments(detect_etcd_version(str(program("etcd"))), is_attended=True)
     with run_etcd(tmp_path, *arguments, size=size) as cluster:
         asyncio.run(fill(cluster))
         for number in range(KILLS):

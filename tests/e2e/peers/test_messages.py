@@ -17,7 +17,7 @@ from testbed.groups import Groups
 from testbed.waiting import wait_until
 
 from quaestor_actors.cluster import Cluster, ClusterError, MessageError, NoAnswerError, Sender, inbox
-from quaestor_actors.cluster.view import NOTHING
+from quaestor_actors.cluster.view import EMPTY_VIEW
 
 TRACED = trace.SpanContext(trace_id=1, span_id=2, is_remote=False, trace_flags=trace.TraceFlags(1))
 
@@ -260,7 +260,7 @@ def test__a_program_ends_although_messages_are_handled() -> None:
 
 
 def test__too_many_messages_for_a_slow_member_fail_until_it_has_handled_some(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inbox, "MOST_UNHANDLED_BYTES", 1_000_000)
+    monkeypatch.setattr(inbox, "MAX_UNHANDLED_BYTES", 1_000_000)
     begun, may_end = threading.Event(), threading.Event()
 
     def answer(message: Any, _: Sender) -> int:
@@ -289,20 +289,20 @@ def failure_of(member: Cluster) -> str:
 
 def test__answers_are_kept_only_as_long_as_their_questions_may_come_again(monkeypatch: pytest.MonkeyPatch) -> None:
     class Membership:
-        identifier, lead, view = "b", None, NOTHING
+        identifier, current_term, view = "b", None, EMPTY_VIEW
 
-        def take_messages(self, take: Any) -> None:
-            self.take = take
+        def set_message_handler(self, handler: Any) -> None:
+            self.take = handler
 
         def post(self, message: Any) -> None:
             posted.append(message["answer"])
 
     now, posted = [100.0], []
-    monkeypatch.setattr(inbox, "boot_clock", lambda: now[0])
-    monkeypatch.setattr(inbox, "MOST_KEPT_BYTES", 25)
+    monkeypatch.setattr(inbox, "read_boot_clock", lambda: now[0])
+    monkeypatch.setattr(inbox, "MAX_CACHED_ANSWER_BYTES", 25)
     membership, handled = Membership(), []
     box = inbox.Inbox(membership, handled.append)  # type: ignore[arg-type]
-    box.begin()
+    box.start_receiving()
 
     def come(key: str, *, until: float, asked_at: float = 100.0, **fields: Any) -> Any:
         """Have a question arrive, and answer it if it is new; return what was sent, or None."""

@@ -13,8 +13,8 @@ from support.programs import running
 from testbed.groups import Groups
 from testbed.waiting import wait_until
 
-from quaestor_actors.cluster import Cluster, JoinError, door
-from quaestor_actors.cluster.starting import Starter
+from quaestor_actors.cluster import Cluster, JoinError, control_socket
+from quaestor_actors.cluster.daemon_starter import DaemonStarter
 
 
 def children() -> str:
@@ -25,8 +25,8 @@ def children() -> str:
 def test__only_one_of_many_members_starts_the_daemon(groups: Groups) -> None:
     starts = """
         import sys
-        from quaestor_actors.cluster.starting import Starter
-        starter = Starter(sys.argv[1], needs_etcd=False)
+        from quaestor_actors.cluster.daemon_starter import DaemonStarter
+        starter = DaemonStarter(sys.argv[1], needs_etcd=False)
         starter.look()
         print("starts it")
         input()
@@ -35,8 +35,8 @@ def test__only_one_of_many_members_starts_the_daemon(groups: Groups) -> None:
     with running(starts, str(groups.folder)) as other:
         assert other.line() == "starts it"
         before = children()
-        waiting = Starter(str(groups.folder), needs_etcd=False)
-        waiting.look()
+        waiting = DaemonStarter(str(groups.folder), needs_etcd=False)
+        waiting.poll()
         assert children() == before
         waiting.close()
         other.say()
@@ -67,7 +67,7 @@ def test__the_reason_for_a_failed_start_is_said(groups: Groups) -> None:
     groups.folder.chmod(0o777)
     with pytest.raises(JoinError, match=r"^the peers daemon cannot start: .*is not a directory that only this user"):
         Cluster("shop")
-    assert door.ask(str(groups.folder), {"show": {}}) is None
+    assert control_socket.ask_daemon(str(groups.folder), {"show": {}}) is None
 
 
 @pytest.mark.usefixtures("groups")

@@ -109,7 +109,7 @@ class World:
         """Return what the balancer knows of a member in the service of each client."""
         return [
             each
-            for each in self.balancer.balancer.status().locations
+            for each in self.balancer.balancer.build_status().locations
             if each.registration.location.port == member.port
             and each.registration.location.service_name in self.languages
         ]
@@ -119,10 +119,10 @@ class World:
 
     def wait_for_reports(self, member: Member, calls: int) -> None:
         """Wait until the balancer has heard of so many further calls of a member, from each client."""
-        before = [each.errors.total.ended for each in self.statuses(member)]
+        before = [each.errors.total_calls.ended for each in self.statuses(member)]
 
         def have_come() -> bool:
-            now = (each.errors.total.ended for each in self.statuses(member))
+            now = (each.errors.total_calls.ended for each in self.statuses(member))
             return all(new >= old + calls for old, new in zip(before, now, strict=True))
 
         wait_until(have_come, what="reports of calls")
@@ -151,7 +151,7 @@ def part_of(member: Member, answers: Sequence[str]) -> float:
 def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
     world: World, run: Callable[[], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ejection, "LONGEST_DELAY_S", 2.0)
+    monkeypatch.setattr(ejection, "MAX_DELAY_S", 2.0)
     bad, *good = members = world.start_members(3, run)
     world.start_balancer()
     world.register(members)
@@ -166,7 +166,7 @@ def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
         # Envoy and the SDK's servers can tell the errors of a caller from those of a server.
         for each in world.statuses(bad):
             can_tell = each.counts_failures or each.registration.location.service_name == "envoy"
-            assert (each.errors.total.failed == 0) is (can_tell and status is StatusCode.NOT_FOUND)
+            assert (each.errors.total_calls.failed == 0) is (can_tell and status is StatusCode.NOT_FOUND)
 
     for member in good:
         member.status = StatusCode.OK

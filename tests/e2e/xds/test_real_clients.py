@@ -20,7 +20,7 @@ from testbed.ports import free_port
 from testbed.proxy import run_proxy
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.connections.tls import server_certificate
+from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.core.location import ClientTls, Registration
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 
@@ -91,9 +91,9 @@ def test__withheld_server__gets_no_calls_until_it_serves_again(service: Service,
         caller.wait_for(*service.ports)
         caller.answers.clear()
         first, *others = service.servers
-        first.set("Worker", NOT_SERVING)
+        first.update_term("Worker", NOT_SERVING)
         caller.wait_for(*(server.port for server in others))
-        first.set("Worker", SERVING)
+        first.update_term("Worker", SERVING)
         caller.wait_for(*service.ports)
         assert caller.errors == []
 
@@ -105,7 +105,7 @@ def test__balancer_that_restarts__costs_no_call_and_is_followed_again(service: S
         caller.answers.clear()
     caller.wait_for(*service.ports)
     with closing(service.balancer()):
-        service.servers[0].set("Worker", NOT_SERVING)
+        service.servers[0].update_term("Worker", NOT_SERVING)
         caller.wait_for(*service.ports[1:])
         assert caller.errors == []
 
@@ -131,11 +131,11 @@ def secured(ours: Authority) -> Iterator[Service]:
     """Yield servers that ask for a certificate."""
     certificate, key = ours.issue("localhost")
     asking = BalancerSpec(certificate=certificate, private_key_file=key, enforce_mutual_tls=True)
-    presented = server_certificate(asking, ca_certificate_file=ours.root_file)
+    presented = load_server_certificate(asking, ca_certificate_file=ours.root_file)
     assert presented is not None
     tls = ClientTls(ca_certificate_file=ours.root_file, client_certificate=ours.combine(ours.issue("balancer")))
     with ExitStack() as stack:
-        servers = [stack.enter_context(_server(credentials=presented.port_credentials())) for _ in range(2)]
+        servers = [stack.enter_context(_server(credentials=presented.create_port_credentials())) for _ in range(2)]
         yield Service(servers, tls)
 
 
@@ -165,13 +165,13 @@ def test__certificate_for_another_host__is_refused(
 ) -> None:
     honest = secured.servers[0]
     certificate, key = ours.issue("elsewhere")
-    presented = server_certificate(
+    presented = load_server_certificate(
         BalancerSpec(certificate=certificate, private_key_file=key), ca_certificate_file=None
     )
     assert presented is not None
     bootstrap = bootstrap_of(tmp_path, hostName="127.0.0.1", port=secured.port, xds={"port": secured.xds_port})
     with (
-        _server(credentials=presented.port_credentials()) as impostor,
+        _server(credentials=presented.create_port_credentials()) as impostor,
         run_proxy(("127.0.0.1", honest.port)) as proxy,
         closing(secured.balancer()) as balancer,
     ):

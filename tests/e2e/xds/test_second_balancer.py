@@ -77,7 +77,7 @@ def test__running_client__follows_the_second_balancer(form: str, languages: str,
             return balancer
 
         def is_followed_by_go(balancer: RunningBalancer) -> bool:
-            return any("go" in each.services and each.is_current for each in balancer.balancer.xds_clients())
+            return any("go" in each.services and each.is_current for each in balancer.balancer.list_xds_clients())
 
         first = start_balancer(addresses[0], old.port)
         callers = [

@@ -20,7 +20,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 from quaestor_actors.rpc.orca_pb2 import OrcaLoadReport
 from quaestor_actors.worker import CountRequests, ServiceLoad, WorkerServer
-from quaestor_actors.worker.orca import orca_service
+from quaestor_actors.worker.orca import build_orca_service
 
 SERVICES = ("python", "node", "envoy", "go")
 """Each client has a service of its own on the same servers, so that it cannot profit from the reports of another."""
@@ -71,7 +71,7 @@ def run_stock_member(address: str = "127.0.0.1", *, utilization: float | None = 
             yield OrcaLoadReport(application_utilization=utilization, rps_fractional=100).SerializeToString()
             member.is_free.wait()
 
-        server.add_generic_rpc_handlers([orca_service(report)])
+        server.add_generic_rpc_handlers([build_orca_service(report)])
     member.port = server.add_insecure_port(f"{address}:0")
     server.start()
     try:

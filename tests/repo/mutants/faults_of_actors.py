@@ -21,8 +21,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: nothing is written down",
         file="actors/agent/supervisor.py",
-        old="            self._notes.save(self._group)\n            others",
-        new="            others",
+        old="self._processes.follow_outputs()\n            self._state_recorder.save(self._group)",
+        new="self._processes.follow_outputs()",
         tests=_ACTORS,
     ),
     Fault(
@@ -35,8 +35,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: a new prober is told nothing",
         file="actors/agent/supervisor.py",
-        old="                self._prober = message\n                self._watch_all()",
-        new="                self._prober = message",
+        old="                self._sync_health_watches()\n",
+        new="",
         tests=_ACTORS,
     ),
     Fault(
@@ -49,9 +49,12 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: its timer is not set again",
         file="actors/agent/supervisor.py",
-        old="        self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))\n",
-        new="        if DEADLINES not in self._wakeups:\n"
-        "            self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))\n",
+        old="self.wake_at(DEADLINES_KEY, min((at for at in times if at is not None), default=None))",
+        new=(
+            "if DEADLINES_KEY not in self._wakeups:\n"
+            "            self.wake_at(DEADLINES_KEY, min((at for at in times if at is not None), defaul"
+            "t=None))"
+        ),
         tests=_ACTORS,
     ),
     Fault(
@@ -71,15 +74,15 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="root: balancers do not follow the registry",
         file="daemon/root/root.py",
-        old="            self.send(registry, Follow(follower=follower))\n",
-        new="            pass\n",
+        old="self.send(registry, FollowRegistry(follower=follower))",
+        new="pass",
         tests=_ACTORS,
     ),
     Fault(
         name="actor: a crash is swallowed",
         file="actors/base.py",
-        old="            self._crash(error)\n",
-        new='            self.log.error("crashed: %s", error)\n',
+        old="self._report_crash_and_end(error)",
+        new='self.log.error("crashed: %s", error)',
         tests=_ACTORS,
     ),
     Fault(
@@ -120,15 +123,15 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="prober: a new supervisor does not hear what is known",
         file="actors/agent/prober.py",
-        old="self._report(message.agent, [each for each in known if each is not None], [])",
+        old="self._report_to_supervisor(message.agent, [each for each in known if each is not None], [])",
         new="_ = known",
         tests=_ACTORS,
     ),
     Fault(
         name="processes: adopted by pid only",
         file="adapters/machine/watched_process.py",
-        old="    if start_ticks(process.pid) != process.start_ticks:",
-        new="    if start_ticks(process.pid) is None:",
+        old="if read_start_ticks(process.pid) != process.start_ticks:",
+        new="if read_start_ticks(process.pid) is None:",
         tests=_PROCESSES,
     ),
     Fault(
@@ -148,8 +151,10 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="state file: a file of another boot counts",
         file="adapters/records/state_file.py",
-        old='(records[0].get("version"), records[0].get("boot")) != (VERSION, boot_id())',
-        new='records[0].get("version") != VERSION',
+        old=(
+            'if not records or (records[0].get("version"), records[0].get("boot")) != (FORMAT_VERSION, read_boot_id()):'
+        ),
+        new='if not records or records[0].get("version") != FORMAT_VERSION:',
         tests=_STATE,
     ),
     Fault(
@@ -162,8 +167,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="frames: the same frame counts twice",
         file="transport/sealing.py",
-        old="is_repeated=not self._note(sender, counter, now)",
-        new="is_repeated=self._note(sender, counter, now) and False",
+        old="is_duplicate=not self._record_frame(sender, counter, now),",
+        new="is_duplicate=self._record_frame(sender, counter, now) and False,",
         tests=_FRAMES,
     ),
     Fault(
@@ -176,22 +181,22 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="frames: the receiver's clock goes back",
         file="transport/sealing.py",
-        old="self._booted_at = max(self._booted_at, self._wall() - self._boot())",
-        new="self._booted_at = self._wall() - self._boot()",
+        old="self._booted_at = max(self._booted_at, self._wall_clock() - self._boot_clock())",
+        new="self._booted_at = self._wall_clock() - self._boot_clock()",
         tests=_FRAMES,
     ),
     Fault(
         name="frames: a sender with another clock is not told the time",
         file="transport/transport.py",
-        old="        self._answer(connection, self._sealer.refuse(late, name))\n",
+        old="        self._send_answer(connection, self._sealer.seal_late_answer(late, name))\n",
         new="",
         tests=_FRAMES,
     ),
     Fault(
         name="events: times are not corrected when the clock was set",
         file="adapters/records/event_log.py",
-        old='round(_booted_at() - float(document["booted"]))',
-        new="0",
+        old='document["at"] += round(_compute_boot_time() - float(document["booted"]))',
+        new='document["at"] += 0',
         tests=("tests/unit/adapters/records/test_event_log.py",),
     ),
     Fault(

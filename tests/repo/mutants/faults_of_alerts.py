@@ -6,7 +6,7 @@ from repo.mutants.planting import Fault
 
 _DECIDED = ("tests/unit/core/alerts/test_incidents.py", "tests/unit/core/alerts/test_incidents_model.py")
 _TOLD = ("tests/unit/actors/alerts/test_notifier.py",)
-_SENT = ("tests/unit/adapters/alerts/test_sending.py",)
+_SENT = ("tests/unit/adapters/alerts/test_sender_process.py",)
 _OF_HOSTS = ("tests/unit/actors/alerts/test_alert_conditions.py",)
 
 FAULTS_OF_ALERTS = (
@@ -20,15 +20,23 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: after a restart everything is well that nobody has reported yet",
         file="core/alerts/incidents.py",
-        old="    is_early = now < state.restored_at + RESTORED_S\n",
-        new="    is_early = False\n",
+        old="is_early = now < state.restored_at + RESTART_GRACE_S",
+        new="is_early = False",
         tests=_DECIDED,
     ),
     Fault(
         name="alerts: members that fail one after the other are a message each",
         file="core/alerts/incidents.py",
-        old="told_at.get(kind, -math.inf) + PAUSE_S)",
-        new="told_at.get(kind, -math.inf))",
+        old=(
+            "return max(\n"
+            "        min(pending.due_at for pending in group) + GROUPING_WINDOW_S,\n"
+            "        last_sent_at.get(kind, -math.inf) + MIN_ALERT_INTERVAL_S,\n"
+            "    )"
+        ),
+        new=(
+            "return max(min(pending.due_at for pending in group) + GROUPING_WINDOW_S, last_sent_at.get("
+            "kind, -math.inf))"
+        ),
         tests=_DECIDED,
     ),
     Fault(
@@ -41,29 +49,35 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: a member that an operator has started counts as well at once",
         file="actors/alerts/alert_conditions.py",
-        old="            if one.failures or at < one.since + STEADY_S:\n",
-        new="            if one.failures:\n",
+        old="if one.failures or at < one.since + RECOVERY_PERIOD_S:",
+        new="if one.failures:",
         tests=_TOLD,
     ),
     Fault(
         name="alerts: members of an agent that is given up are told one by one",
         file="actors/alerts/alert_conditions.py",
-        old="if name in given_up or (",
-        new="if (",
+        old="if name in given_up or (one.job is not None and one.job.awaits_record):",
+        new="if one.job is not None and one.job.awaits_record:",
         tests=_TOLD,
     ),
     Fault(
         name="alerts: messages are sent before they are written down",
         file="actors/alerts/notifier_actor.py",
-        old="        self._save()\n        self._send_due()\n\n    def _output",
-        new="        self._send_due()\n\n    def _output",
+        old=(
+            "receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.at)\n"
+            "        self._save_state()"
+        ),
+        new="receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.at)",
         tests=_TOLD,
     ),
     Fault(
         name="alerts: the end of a cluster waits for others that may fail",
         file="core/alerts/incidents.py",
-        old="is_last=seen.is_last)",
-        new="is_last=False)",
+        old=(
+            "due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=o"
+            "bservation.is_last)"
+        ),
+        new="due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=False)",
         tests=_DECIDED,
     ),
     Fault(
@@ -75,7 +89,7 @@ FAULTS_OF_ALERTS = (
     ),
     Fault(
         name="alerts: a refusal shows the secret address",
-        file="adapters/alerts/sending.py",
+        file="adapters/alerts/sender_process.py",
         old="    problem = Masker(hidden).mask(problem)\n",
         new="",
         tests=_SENT,
@@ -83,8 +97,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: mails to other machines need no TLS",
         file="adapters/alerts/mail.py",
-        old="        if not _is_here(server):\n",
-        new="        if not _is_here(server) and server.has_extn('starttls'):\n",
+        old="if not _is_local_server(server):",
+        new='if not _is_local_server(server) and server.has_extn("starttls"):',
         tests=_SENT,
     ),
     Fault(

@@ -12,15 +12,18 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: failures before a successor took over count for it",
         file="operations/views/canary.py",
-        old='_BEGINNINGS = frozenset({"starting", "serving"})',
-        new='_BEGINNINGS = frozenset({"starting", "serving", "successor starting"})',
+        old='_FIRST_STATES = frozenset({"starting", "serving"})',
+        new='_FIRST_STATES = frozenset({"starting", "serving", "successor starting"})',
         tests=_SHOWN,
     ),
     Fault(
         name="canaries: the end of a former process counts as a failure",
         file="operations/views/canary.py",
-        old=" and not event.after.startswith(_FORMER)]",
-        new="]",
+        old=(
+            "own = [event for event in events if event.subject == member.member and not event.after.sta"
+            "rtswith(_PREVIOUS_PREFIX)]"
+        ),
+        new="own = [event for event in events if event.subject == member.member]",
         tests=_SHOWN,
     ),
     Fault(
@@ -33,8 +36,8 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: a former failure is told although the files have faults by now",
         file="operations/views/changes.py",
-        old="    if refused or change is None or not change.differs:\n",
-        new="    if change is None or not change.differs:\n",
+        old="if config_errors or change is None or not change.differs:",
+        new="if change is None or not change.differs:",
         tests=_SHOWN,
     ),
     Fault(
@@ -47,8 +50,8 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: an abort without a trial takes the good configuration back",
         file="daemon/launcher/changes.py",
-        old="if self._good is None or (self.change is None and not is_paused):",
-        new="if self._good is None:",
+        old="if self._last_good_spec is None or (self.change is None and not is_paused):",
+        new="if self._last_good_spec is None:",
         tests=_KEPT,
     ),
     Fault(
@@ -61,8 +64,16 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: abort replaces the members that have kept the last good configuration",
         file="operations/actions/trial.py",
-        old="Step.ABORT, before, change, [each for each in _affected(before) if each.is_changed])",
-        new="Step.ABORT, before, change, [each for each in _affected(before) if not each.is_changed])",
+        old=(
+            "ConfigurationAction.ABORT, before, change, [each for each in _list_affected_members(before"
+            ") if each.is_changed]"
+        ),
+        new=(
+            "ConfigurationAction.ABORT,\n"
+            "        before,\n"
+            "        change,\n"
+            "        [each for each in _list_affected_members(before) if not each.is_changed],"
+        ),
         tests=_DECIDED,
     ),
 )

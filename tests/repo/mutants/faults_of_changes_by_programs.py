@@ -18,8 +18,15 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a host that has not obeyed is forgotten",
         file="operations/waiting/outcome.py",
-        old=" if change.fault else replace(",
-        new=" if change.fault and not states else replace(",
+        old=(
+            '_mark_failed(outcome, f" {change.error}") if change.error else replace(outcome, progress=G'
+            "oalProgress.REACHED)"
+        ),
+        new=(
+            '_mark_failed(outcome, f" {change.error}")\n'
+            "        if change.error and not states\n"
+            "        else replace(outcome, progress=GoalProgress.REACHED)"
+        ),
         tests=_OUTCOMES,
     ),
     Fault(
@@ -39,8 +46,11 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a member that keeps its process is waited for in vain",
         file="operations/waiting/outcome.py",
-        old="is_settled=is_decided and view is not None",
-        new="is_settled=False",
+        old=(
+            "states = check_goals([host], [replace(goal, has_verdict=is_decided and view is not None) f"
+            "or goal in goals])"
+        ),
+        new="states = check_goals([host], [replace(goal, has_verdict=False) for goal in goals])",
         tests=_OUTCOMES,
     ),
     Fault(
@@ -52,35 +62,39 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     ),
     Fault(
         name="changes: a script takes the end of the time for success",
-        file="web/api/operating.py",
-        old="        status, fault = NOT_IN_TIME, ",
-        new="        status, fault = UNDER_WAY, ",
+        file="web/api/write_operations.py",
+        old="status, problem = HTTP_TIMED_OUT, describe_timeout(last, wait_s)",
+        new="status, problem = HTTP_UNDER_WAY, describe_timeout(last, wait_s)",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: the waiting goes on without the client",
-        file="web/api/operating.py",
-        old=" or left_s <= 0 or await asked.is_gone():",
-        new=" or left_s <= 0:",
+        file="web/api/write_operations.py",
+        old="if outcome.progress is not GoalProgress.OPEN or left_s <= 0 or await api_request.is_disconnected():",
+        new="if outcome.progress is not GoalProgress.OPEN or left_s <= 0:",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: each client that waits asks the cluster by itself",
-        file="web/api/operating.py",
-        old="    if (directory, has_others) not in _looks:\n",
-        new="    if True:\n",
+        file="web/api/write_operations.py",
+        old="if (directory, has_others) not in _pending_polls:",
+        new="if True:",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: an apply waits for a verdict on the first configuration",
-        file="operations/actions/rounds.py",
-        old="is_tried = last.former is not None and ",
-        new="is_tried = ",
+        file="operations/actions/host_rollout.py",
+        old=(
+            "is_tried = last.former is not None and (\n"
+            "        last.result not in FAILED_RESULTS or last.result == ConfigurationOutcome.PAUSED\n"
+            "    )"
+        ),
+        new="is_tried = last.result not in FAILED_RESULTS or last.result == ConfigurationOutcome.PAUSED",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: a token for one agent cannot scale it",
-        file="web/api/operating.py",
+        file="web/api/write_operations.py",
         old="        names_agent=True,\n",
         new="",
         tests=_OPERATING,
@@ -95,22 +109,26 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a rolling restart is always by hand",
         file="core/agent/group.py",
-        old="Rollout(reason=event.reason, left=names, ",
-        new="Rollout(left=names, ",
+        old="rollout = Rollout(reason=event.reason, remaining_members=names, number=self._group.rollout.number + 1)",
+        new="rollout = Rollout(remaining_members=names, number=self._group.rollout.number + 1)",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: a rolling restart is by hand after its supervisor has ended",
         file="adapters/records/state_file.py",
-        old='        reason=str(document.get("reason", BY_HAND)),\n',
+        old='        reason=str(document.get("reason", MANUAL_RESTART_REASON)),\n',
         new="",
         tests=("tests/unit/adapters/records/test_state_file.py",),
     ),
     Fault(
         name="changes: a promotion has the name of whoever has applied the configuration",
         file="daemon/launcher/changes.py",
-        old='replace(self._entry, reason=f"promoted by {by}")',
-        new="self._entry",
+        old=(
+            "self._latest_entry = self._history.record_canary(\n"
+            '                replace(self._latest_entry, reason=f"promoted by {by}"), None\n'
+            "            )"
+        ),
+        new="self._latest_entry = self._history.record_canary(self._latest_entry, None)",
         tests=("tests/unit/daemon/launcher/test_changes.py",),
     ),
 )

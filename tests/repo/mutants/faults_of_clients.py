@@ -12,22 +12,22 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a retry goes to the location that failed",
         file="client/routing.py",
-        old="Ask(ejected | avoided, timeout_s)",
-        new="Ask(ejected, timeout_s)",
+        old="location = yield AskBalancer(ejected | avoided, timeout_s)",
+        new="location = yield AskBalancer(ejected, timeout_s)",
         tests=_CALLS,
     ),
     Fault(
         name="client: each try has the whole timeout of the call",
         file="client/balanced_channel.py",
-        old="with_call(request, timeout=attempts.remaining_s(attempt.began_at),",
-        new='with_call(request, timeout=named.get("timeout"),',
+        old="result = method.with_call(request, timeout=attempts.compute_remaining_s(attempt.began_at), **options)",
+        new='result = method.with_call(request, timeout=named.get("timeout"), **options)',
         tests=_CALLS,
     ),
     Fault(
         name="client: a call with a stream of requests is retried",
         file="client/balanced_channel.py",
-        old='"stream_unary", method, serializers, more), max_tries=None)',
-        new='"stream_unary", method, serializers, more), max_tries=self._max_tries)',
+        old='self._caller, _make_binder("stream_unary", method, serializers, more), max_tries=None',
+        new='self._caller, _make_binder("stream_unary", method, serializers, more), max_tries=self._max_tries',
         tests=_CALLS,
     ),
     Fault(
@@ -40,15 +40,20 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a failed connection is closed during other calls",
         file="client/connections.py",
-        old="            ended = [one for one in self._retired if not one.calls]\n",
-        new="            ended = list(self._retired)\n",
+        old="ended = [one for one in self._retired_channels if not one.calls]",
+        new="ended = list(self._retired_channels)",
         tests=_CHOICE,
     ),
     Fault(
         name="client: a long call does not keep its connection open",
         file="client/connections.py",
-        old="if not one.calls and now - one.idle_since > self._idle_s]",
-        new="if now - one.idle_since > self._idle_s]",
+        old=(
+            "idle = [\n"
+            "                one for one in self._active_channels.values() if not one.calls and now - o"
+            "ne.idle_since > self._idle_s\n"
+            "            ]"
+        ),
+        new="idle = [one for one in self._active_channels.values() if now - one.idle_since > self._idle_s]",
         tests=_CHOICE,
     ),
     Fault(
@@ -68,8 +73,8 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: the pause of a recovered balancer does not start again at its minimum",
         file="client/rotation.py",
-        old="            self._failures[number] = 0\n            self._paused_until",
-        new="            self._paused_until",
+        old="            self._consecutive_failures[number] = 0\n",
+        new="",
         tests=("tests/unit/client/test_client_rotation.py",),
     ),
 )

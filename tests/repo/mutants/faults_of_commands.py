@@ -14,22 +14,22 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="commands: a selector that names nobody is passed over",
         file="operations/actions/members.py",
-        old="    if chosen.unknown:\n",
-        new="    if chosen.unknown and not chosen.members:\n",
+        old="if chosen.unknown_selectors:",
+        new="if chosen.unknown_selectors and not chosen.members:",
         tests=_COMMANDING,
     ),
     Fault(
         name="commands: a member that was given up is no failure beside others that serve",
         file="operations/waiting/outcome.py",
-        old="    if _has(states, GoalProgress.FAILED):",
-        new="    if not _has(states, GoalProgress.REACHED):",
+        old="if _has_progress(states, GoalProgress.FAILED):",
+        new="if not _has_progress(states, GoalProgress.REACHED):",
         tests=_COMMANDING,
     ),
     Fault(
         name="commands: a rolling restart is waited for as long as any other",
         file="cli/commands/control.py",
-        old="    limit_s = timeout_s if rolling else _or_default(timeout_s)\n",
-        new="    limit_s = _or_default(timeout_s)\n",
+        old="limit_s = timeout_s if rolling else _resolve_timeout(timeout_s)",
+        new="limit_s = _resolve_timeout(timeout_s)",
         tests=_COMMANDING,
     ),
     Fault(
@@ -77,8 +77,14 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="apply: goes on unasked where there is no terminal",
         file="cli/commands/host_by_host.py",
-        old="    if not (options.yes or options.digest) and ",
-        new="    if not (options.yes or options.digest) and sys.stdin.isatty() and ",
+        old=("if not (options.skips_confirmation or options.digest) and any(plan.actions for plan in plans.values()):"),
+        new=(
+            "if (\n"
+            "        not (options.skips_confirmation or options.digest)\n"
+            "        and sys.stdin.isatty()\n"
+            "        and any(plan.actions for plan in plans.values())\n"
+            "    ):"
+        ),
         tests=_APPLYING,
     ),
     Fault(
@@ -98,22 +104,22 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="plan: a secret in the arguments is shown",
         file="core/changes/differences.py",
-        old='        yield path, *masked_change(before or "", after or "")\n',
-        new='        yield path, before or "", after or ""\n',
+        old='yield path, *mask_secrets_in_change(before or "", after or "")',
+        new='yield path, before or "", after or ""',
         tests=_PLANS,
     ),
     Fault(
         name="plan: the second of two passwords in a command line is shown",
         file="core/secrets/configuration_masking.py",
-        old="            return _without_password(word[: found.end()], hide) + hide(word[found.end() :])\n",
-        new="            return word[: found.end()] + hide(word[found.end() :])\n",
+        old="return _mask_password(word[: found.end()], hide) + hide(word[found.end() :])",
+        new="return word[: found.end()] + hide(word[found.end() :])",
         tests=("tests/unit/core/secrets/test_secrets.py",),
     ),
     Fault(
         name="secrets: a secret inside a longer one is masked first, and the rest shows",
         file="core/secrets/masking.py",
-        old="            shown_from = max(shown_from, end)\n",
-        new="            shown_from = end\n",
+        old="visible_from = max(visible_from, end)",
+        new="visible_from = end",
         tests=("tests/unit/core/secrets/test_masking.py",),
     ),
     Fault(
@@ -133,15 +139,15 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="events: no more than fifty, however long ago is asked for",
         file="cli/commands/events.py",
-        old="    if count is None and not period:\n        count = EVENTS\n",
-        new="    if count is None:\n        count = EVENTS\n",
+        old="if count is None and not period:",
+        new="if count is None:",
         tests=_RECORDS,
     ),
     Fault(
         name="logs: all is no more than the last lines",
         file="cli/commands/logs.py",
-        old="    if is_all:\n        count = None\n",
-        new="    if is_all:\n        count = LINES\n",
+        old="count = None",
+        new="count = DEFAULT_LINE_COUNT",
         tests=_RECORDS,
     ),
     Fault(
@@ -161,8 +167,8 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="discover: that nobody serves it looks like success",
         file="cli/commands/discover.py",
-        old="    return ExitCode.OK if output.show(look).rows else ExitCode.CONFLICT\n",
-        new="    output.show(look)\n    return ExitCode.OK\n",
+        old="return ExitCode.OK if output.show(build_listing).rows else ExitCode.CONFLICT",
+        new="output.show(build_listing)\n    return ExitCode.OK",
         tests=("tests/unit/cli/commands/test_discover_command.py",),
     ),
 )

@@ -11,22 +11,22 @@ _DAMAGE = ("tests/unit/core/etcd/test_etcd_damage.py",)
 FAULTS_OF_ETCD = (
     Fault(
         name="etcd: a timer saves the database in the midst of a change",
-        file="core/etcd/faults.py",
-        old="return _ATTENDED if is_attended else UNATTENDED",
+        file="core/etcd/known_bugs.py",
+        old="return _ATTENDED_ARGUMENTS if is_attended else UNATTENDED_ARGUMENTS",
         new="return ()",
         tests=_CARE,
     ),
     Fault(
         name="etcd: a change counts as confirmed before it is on the disk",
         file="adapters/etcd/store.py",
-        old="connection.answers_early = is_old and",
-        new="connection.answers_early = False and",
+        old="connection.confirms_before_sync = is_old and await self._read_sole_member_term() is not None",
+        new="connection.confirms_before_sync = False and await self._read_sole_member_term() is not None",
         tests=("tests/unit/adapters/etcd/test_store_etcd_stale_leader.py",),
     ),
     Fault(
         name="etcd: many changes are forgotten at once",
         file="core/etcd/upkeep.py",
-        old="return (*range(state.compacted + STEP, oldest, STEP), oldest)",
+        old="return (*range(state.compacted_revision + COMPACTION_BATCH, oldest, COMPACTION_BATCH), oldest)",
         new="return (oldest,)",
         tests=_UPKEEP,
     ),
@@ -40,8 +40,8 @@ FAULTS_OF_ETCD = (
     Fault(
         name="etcd: a host gives up its data for those of a minority",
         file="core/etcd/damage.py",
-        old="majority_of(1 + len(others))",
-        new="2",
+        old="if count < compute_majority(1 + len(others)):",
+        new="if count < 2:",
         tests=_DAMAGE,
     ),
     Fault(
@@ -54,8 +54,8 @@ FAULTS_OF_ETCD = (
     Fault(
         name="etcd: changes are taken again while a host has other data",
         file="core/etcd/damage.py",
-        old="return Duty.GO_ON if len(known) == 1 else Duty.WAIT",
-        new="return Duty.GO_ON",
+        old="return DataVerdict.CONTINUE if len(known) == 1 else DataVerdict.WAIT",
+        new="return DataVerdict.CONTINUE",
         tests=_DAMAGE,
     ),
 )

@@ -12,8 +12,8 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a failed one counts as in force",
         file="core/changes/history.py",
-        old="frozenset({Result.ROLLED_BACK, Result.ABORTED})",
-        new="frozenset({Result.ABORTED})",
+        old=("_REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})"),
+        new="_REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ABORTED})",
         tests=_FILES,
     ),
     Fault(
@@ -26,14 +26,14 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a file that cannot be read loses its number",
         file="adapters/records/history.py",
-        old="max(self._last, last) + 1",
-        new="self._last + 1",
+        old="self._last_number = max(self._last_number, last) + 1",
+        new="self._last_number = self._last_number + 1",
         tests=_FILES,
     ),
     Fault(
         name="former configurations: what a full disk refused is forgotten",
         file="adapters/records/history.py",
-        old="found = found | self._unwritten_beside(found)",
+        old="found = found | self._select_unwritten_entries(found)",
         new="pass",
         tests=_FILES,
     ),
@@ -47,35 +47,40 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: the balancer's present file is read",
         file="config/files.py",
-        old="return next(found, self.folder / file_name)",
-        new="return self.folder / file_name",
+        old="return next(found, self.stable_directory / file_name)",
+        new="return self.stable_directory / file_name",
         tests=_AGAIN,
     ),
     Fault(
         name="former configurations: programs are looked for in the present release",
         file="config/checks/process.py",
-        old="real = followed(candidate, links)",
-        new="real = candidate",
+        old="real = substitute_link_targets(candidate, links) if candidate in candidates else candidate",
+        new="real = candidate if candidate in candidates else candidate",
         tests=_AGAIN,
     ),
     Fault(
         name="former configurations: a release that was removed is looked for",
         file="util/directory_names.py",
-        old="link: target if paths.is_folder(target) else paths.real(link)",
-        new="link: target",
+        old=(
+            "return {\n"
+            "        link: target if paths.is_directory(target) else paths.resolve_symlinks(link) for l"
+            "ink, target in links.items()\n"
+            "    }"
+        ),
+        new="return {link: target for link, target in links.items()}",
         tests=_AGAIN,
     ),
     Fault(
         name="former configurations: members start in the present release",
         file="adapters/members/launching.py",
-        old="        spec = in_its_release(spec)\n",
+        old="        spec = pin_to_release(spec)\n",
         new="",
         tests=_AGAIN,
     ),
     Fault(
         name="former configurations: members are checked by the present release",
         file="adapters/health/plain_probes.py",
-        old="moved = moved_away(self._links)",
+        old="moved = find_retargeted_links(self._links)",
         new="moved = dict[str, str]()",
         tests=("tests/unit/adapters/health/test_probe_exec.py",),
     ),
@@ -96,8 +101,8 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a changed secret is no difference",
         file="config/difference.py",
-        old="SequenceMatcher(None, old, new)",
-        new="SequenceMatcher(None, old_shown, new_shown)",
+        old="for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):",
+        new="for group in SequenceMatcher(None, old_masked, new_masked).get_grouped_opcodes(_CONTEXT_LINES):",
         tests=("tests/unit/config/test_difference.py",),
     ),
 )

@@ -10,8 +10,11 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a member that has forgotten everything takes its old place",
         file="core/etcd/membership.py",
-        old="return Admission() if is_expected and not own.client_urls",
-        new="return Admission() if not own.client_urls",
+        old=(
+            "return AdmissionStep() if is_expected and not own.client_urls else AdmissionStep(member_to"
+            "_remove=own.member_id)"
+        ),
+        new="return AdmissionStep() if not own.client_urls else AdmissionStep(member_to_remove=own.member_id)",
         tests=_HOSTS,
     ),
     Fault(
@@ -24,8 +27,13 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a founding that has failed is never given up",
         file="core/etcd/founding.py",
-        old="is_over = own.standing is Standing.FOUNDING and",
-        new="is_over = own.standing is Standing.EMPTY and",
+        old=(
+            "own.status is DataStatus.FOUNDING and not silent and not _may_founding_succeed(own.founder"
+            "s, hosts, answers)"
+        ),
+        new=(
+            "own.status is DataStatus.EMPTY and not silent and not _may_founding_succeed(own.founders, hosts, answers)"
+        ),
         tests=_HOSTS,
     ),
     Fault(
@@ -38,8 +46,8 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a new member whose answer was lost waits for a majority that needs it",
         file="core/etcd/founding.py",
-        old="if ticket in report.invited)",
-        new="if ticket in report.hosts)",
+        old="if invites := tuple(each for each, report in answers.items() if ticket in report.invited_tickets):",
+        new="if invites := tuple(each for each, report in answers.items() if ticket in report.hosts):",
         tests=_HOSTS,
     ),
 )

@@ -12,7 +12,7 @@ _RECORDS = ("tests/unit/actors/hosts/test_records.py",)
 _TURNS = ("tests/unit/core/hosts/test_rollout_order.py",)
 _CONFIGURATIONS = ("tests/unit/core/hosts/test_coordination_configurations.py",)
 _CARRIED = (
-    "tests/unit/daemon/launcher/test_asked_changes.py",
+    "tests/unit/daemon/launcher/test_requested_changes.py",
     "tests/unit/adapters/records/test_configuration_files.py",
 )
 
@@ -27,29 +27,29 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="hosts: a root that was replaced is not taken",
         file="core/hosts/membership.py",
-        old="root=None if trouble else capabilities.get(ROOT),",
-        new="root=None if trouble else before.root or capabilities.get(ROOT),",
+        old="root_address=None if version_error else capabilities.get(ROOT_CAPABILITY),",
+        new="root_address=None if version_error else before.root_address or capabilities.get(ROOT_CAPABILITY),",
         tests=_MEMBERSHIP,
     ),
     Fault(
         name="inquiry: a silent host is waited for without end",
         file="core/hosts/inquiry.py",
-        old="return not self.awaited or now >= self.deadline",
-        new="return not self.awaited",
+        old="return not self.awaited_hosts or now >= self.deadline",
+        new="return not self.awaited_hosts",
         tests=_INQUIRY,
     ),
     Fault(
         name="inquiry: a lost host is waited for",
         file="actors/hosts/hosts_actor.py",
-        old="replace(pending, inquiry=inquiry.without(pending.inquiry, name))",
-        new="pending",
+        old="self._pending_requests[number] = replace(pending, inquiry=inquiry.drop_host(pending.inquiry, name))",
+        new="self._pending_requests[number] = pending",
         tests=_INQUIRY,
     ),
     Fault(
         name="inquiry: an answer that comes late is shown as the present one",
         file="actors/hosts/hosts_actor.py",
-        old="is_current=host.name in answers",
-        new="is_current=host.name in self._trees",
+        old="hosts.append(replace(view, is_current=host.name in answers))",
+        new="hosts.append(replace(view, is_current=host.name in self._last_trees))",
         tests=_INQUIRY,
     ),
     Fault(
@@ -69,8 +69,8 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="convention: a host that stood still takes the others for lost",
         file="transport/convention.py",
-        old="            self._pardon(now)\n",
-        new="            pass\n",
+        old="self._grant_grace_period(now)",
+        new="pass",
         tests=_CONVENTION,
     ),
     Fault(
@@ -90,20 +90,20 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="records: unread events do not count as missing",
         file="actors/hosts/record_replies.py",
-        old="is_cut=has_too_many or lacks_some)",
-        new="is_cut=has_too_many)",
+        old="return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many or is_incomplete)",
+        new="return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many)",
         tests=_RECORDS,
     ),
     Fault(
         name="turns: the hosts after one that has failed change, too",
-        file="core/hosts/turns.py",
-        old="if any(faults.values()):",
-        new="if all(faults.values()) and faults:",
+        file="core/hosts/rollout_order.py",
+        old="if any(errors.values()):",
+        new="if build_all_plans(errors.values()) and errors:",
         tests=_TURNS,
     ),
     Fault(
         name="turns: the operator's own host is the last one",
-        file="core/hosts/turns.py",
+        file="core/hosts/rollout_order.py",
         old="key=lambda name: name != own",
         new="key=lambda name: name == own",
         tests=_TURNS,
@@ -111,15 +111,22 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="carried files: a plan writes them",
         file="daemon/launcher/deploys.py",
-        old="            elif request.only_plans:\n",
-        new="            elif request.only_plans and not asked.write_files():\n",
+        old="elif request.only_plans:",
+        new="elif request.only_plans and not loaded.write_files():",
         tests=_CARRIED,
     ),
     Fault(
         name="carried files: a file that did not come is left out of the check",
-        file="daemon/launcher/asked_changes.py",
-        old="if name in contents or name in there}",
-        new="if name in contents}",
+        file="daemon/launcher/requested_changes.py",
+        old=(
+            "places = {\n"
+            "        name: there.get(name, own[0].parent / name) for name in _TRANSFERABLE_FILES if nam"
+            "e in contents or name in there\n"
+            "    }"
+        ),
+        new=(
+            "places = {name: there.get(name, own[0].parent / name) for name in _TRANSFERABLE_FILES if name in contents}"
+        ),
         tests=_CARRIED,
     ),
     Fault(
@@ -132,29 +139,38 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="carried files: a host of the first release is asked",
         file="actors/hosts/hosts_actor.py",
-        old="and self._understands(name, asks[name])",
-        new="",
+        old="reached = [name for name in asks if name in roots and self._understands_request(name, asks[name])]",
+        new="reached = [name for name in asks if name in roots]",
         tests=_INQUIRY,
     ),
     Fault(
         name="messages: a host of the first release gets a class that it does not know",
         file="transport/wire.py",
-        old="if name in _NEWER and self._version != UNHEARD:",
-        new="if name in _NEWER and self._version == 7:",
+        old="if name in _CLASSES_NOT_IN_V1 and self._version != UNKNOWN_VERSION:",
+        new="if name in _CLASSES_NOT_IN_V1 and self._version == 7:",
         tests=("tests/unit/transport/test_wire_messages.py",),
     ),
     Fault(
         name="agreement: a first declaration brings back what a change has removed",
         file="core/hosts/agreement.py",
-        old="if item not in agreement.changed and count >",
-        new="if count >",
+        old=(
+            "raised = {\n"
+            "        item: count\n"
+            "        for item, count in own.counts.items()\n"
+            "        if item not in agreement.changed_items and count > agreement.counts.get(item, 0)\n"
+            "    }"
+        ),
+        new="raised = {item: count for item, count in own.counts.items() if count > agreement.counts.get(item, 0)}",
         tests=_CONFIGURATIONS,
     ),
     Fault(
         name="agreement: a rollback takes members from other hosts",
         file="core/hosts/agreement.py",
-        old="if is_old and item != _HOST + name}",
-        new="if False}",
+        old=(
+            "held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item !="
+            " _HOST_PREFIX + name}"
+        ),
+        new="held = {name: counts.get(item, 0) for name, counts in others.items() if False}",
         tests=_CONFIGURATIONS,
     ),
     Fault(
@@ -167,8 +183,13 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="agreement: a record is deleted while a host has the job",
         file="core/hosts/roles.py",
-        old="(self.cluster, key))} - declared",
-        new="(self.cluster, key))}",
+        old=(
+            "jobs = {\n"
+            "            slot for key in self.entries if (slot := cluster_keys.parse_job_record_key(sel"
+            "f.cluster, key))\n"
+            "        } - declared"
+        ),
+        new=("jobs = {slot for key in self.entries if (slot := cluster_keys.parse_job_record_key(self.cluster, key))}"),
         tests=_CONFIGURATIONS,
     ),
     Fault(
@@ -181,7 +202,7 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="hosts: a connection comes from the address that the kernel chooses",
         file="transport/transport.py",
-        old="if make is socket.socket and self._networks:",
+        old="if make is socket.socket and self._allowed_networks:",
         new="if False:",
         tests=("tests/unit/transport/test_convention.py",),
     ),

@@ -18,8 +18,17 @@ FAULTS_OF_LAUNCHES = (
     Fault(
         name="launches: a file that has changed during the reading counts",
         file="adapters/machine/file_writers.py",
-        old=" or _differs(file, content)",
-        new="",
+        old=(
+            "return next(\n"
+            "            (\n"
+            "                file\n"
+            "                for file, content in contents.items()\n"
+            "                if self.is_open_for_writing(file) or _has_other_content(file, content)\n"
+            "            ),\n"
+            "            None,\n"
+            "        )"
+        ),
+        new="return next((file for file, content in contents.items() if self.is_open_for_writing(file)), None)",
         tests=_FILES,
     ),
     Fault(
@@ -38,8 +47,8 @@ FAULTS_OF_LAUNCHES = (
     ),
     Fault(
         name="launches: a launch needs valid files",
-        file="cli/starting.py",
-        old="return Start(reading=in_force, refusal=str(files))",
+        file="cli/start_configuration.py",
+        old="return StartConfiguration(reading=in_force, refusal=str(files))",
         new="raise files",
         tests=_FILES,
     ),
@@ -53,22 +62,27 @@ FAULTS_OF_LAUNCHES = (
     Fault(
         name="launches: a boot ends all secrets",
         file="adapters/records/kept_secrets.py",
-        old="bounded.write(lasting, _write_lasting, lasting, wanted)",
+        old=("bounded.write_with_timeout(persistent_directory, _write_persistent_files, persistent_directory, wanted)"),
         new="pass",
         tests=_BOOT,
     ),
     Fault(
         name="launches: secrets in memory reach the disk",
         file="adapters/records/kept_secrets.py",
-        old="and not mounts.may_be_in_memory(paths.stat(name).st_dev)",
+        old="            and not mounts.may_be_in_memory(paths.stat(name).st_dev)\n",
         new="",
         tests=_BOOT,
     ),
     Fault(
         name="launches: the start waits for members that cannot start",
         file="core/tree/readiness.py",
-        old=" or name in blocked for",
-        new=" for",
+        old=(
+            "settled = all(\n"
+            "        found in HEALTHY_STATES | TERMINAL_STATES or name in blocked for name, found in st"
+            "ate.member_states.items()\n"
+            "    )"
+        ),
+        new=("settled = all(found in HEALTHY_STATES | TERMINAL_STATES for name, found in state.member_states.items())"),
         tests=("tests/unit/core/tree/test_readiness.py",),
     ),
 )

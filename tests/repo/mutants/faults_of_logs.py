@@ -25,15 +25,15 @@ FAULTS_OF_LOGS = (
     Fault(
         name="logs: a rotation copies a file of any size",
         file="adapters/output/rotation.py",
-        old="copy_content(source, copy, max(0, os.fstat(source).st_size - most))",
-        new="copy_content(source, copy)",
+        old="copied = copy_content(source, copy, max(0, os.fstat(source).st_size - max_total_bytes))",
+        new="copied = copy_content(source, copy)",
         tests=_FILES,
     ),
     Fault(
         name="times: a rotated log loses its own",
         file="adapters/output/write_times.py",
-        old="            self._leave_to(rotated)\n",
-        new="            pass\n",
+        old="self._hand_index_to_rotated_file(rotated)",
+        new="pass",
         tests=_TIMES,
     ),
     Fault(
@@ -46,15 +46,15 @@ FAULTS_OF_LOGS = (
     Fault(
         name="times: they do not follow a clock that was set",
         file="adapters/output/line_times.py",
-        old="    return booted if has_moved else source.booted, marks\n",
-        new="    return source.booted, marks\n",
+        old="return booted if has_moved else source.boot_time, offset_index",
+        new="return source.boot_time, offset_index",
         tests=_TIMES,
     ),
     Fault(
         name="events: waiting events are lost",
         file="actors/event_ring.py",
-        old="            self._retry_at = now + RETRY_S\n",
-        new="            self._retry_at = now + RETRY_S\n            self._waiting.clear()\n",
+        old="self._retry_at = now + RETRY_S",
+        new="self._retry_at = now + RETRY_S\n            self._pending_events.clear()",
         tests=("tests/unit/actors/test_event_rings.py",),
     ),
 )

@@ -26,8 +26,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="an error counts although the program went on after it",
         file="core/member/last_error.py",
-        old="elif line.kind is _Kind.ORDINARY or (others",
-        new="elif (others",
+        old="elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_TRAILING_LINES:",
+        new="elif (others := others + 1) > _MAX_TRAILING_LINES:",
         tests=("tests/unit/core/member/test_last_error.py",),
     ),
     Fault(
@@ -40,15 +40,15 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a restart by hand forgets no failures",
         file="core/member/lifecycle.py",
-        old="    if fact.by_hand:\n        member = replace(member, **_FORGOTTEN)\n",
+        old="    if fact.is_by_operator:\n        member = replace(member, **_RESET_FAILURE_HISTORY)\n",
         new="",
         tests=("tests/unit/core/agent/test_failure_marks.py",),
     ),
     Fault(
         name="a kill by hand is one for memory if another process was killed for that",
         file="adapters/members/memory_kills.py",
-        old="elif logged is not None or ending.reason == UNKNOWN_END:",
-        new="elif ending.reason == UNKNOWN_END:",
+        old="elif logged is not None or ending.reason == UNKNOWN_EXIT_REASON:",
+        new="elif ending.reason == UNKNOWN_EXIT_REASON:",
         tests=("tests/unit/adapters/members/test_memory_kills.py",),
     ),
     Fault(
@@ -75,22 +75,35 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a member that ends is not deregistered",
         file="core/member/lifecycle.py",
-        old="return (*_deregister(member), StopProbe(",
-        new="return (StopProbe(",
+        old=(
+            "return (*_build_deregister_effects(member), StopProbe(member_id=member.member_id, incarnat"
+            "ion=member.incarnation))"
+        ),
+        new="return StopProbe(member_id=member.member_id, incarnation=member.incarnation)",
         tests=_MEMBERS,
     ),
     Fault(
         name="an unreachable member stays registered",
         file="core/member/lifecycle.py",
-        old="member.check, now, now + patience_s), _deregister(member)",
-        new="member.check, now, now + patience_s), ()",
+        old=(
+            "return _enter_state(member, MemberState.DEGRADED, member.check, now, now + timeout_s), _bu"
+            "ild_deregister_effects(\n"
+            "        member\n"
+            "    )"
+        ),
+        new="return _enter_state(member, MemberState.DEGRADED, member.check, now, now + timeout_s), ()",
         tests=_MEMBERS,
     ),
     Fault(
         name="registered before it serves",
         file="core/member/lifecycle.py",
-        old="    return running, (StartProbe(",
-        new="    return running, (*_register(running), StartProbe(",
+        old="return running, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)",
+        new=(
+            "return running, (\n"
+            "        *_build_register_effects(running),\n"
+            "        StartProbe(member_id=member.member_id, incarnation=member.incarnation),\n"
+            "    )"
+        ),
         tests=_MEMBERS,
     ),
     Fault(
@@ -110,14 +123,14 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="never killed after the deadline",
         file="core/member/lifecycle.py",
-        old="            late = replace(member, deadline=None)\n            return _kill(late, now)",
-        new="            return replace(member, deadline=None), ()",
+        old="late = replace(member, deadline=None)\n            return _kill_process(late, now)",
+        new="return replace(member, deadline=None), ()",
         tests=_MEMBERS,
     ),
     Fault(
         name="killed only once",
         file="core/member/lifecycle.py",
-        old="killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_AGAIN_S)",
+        old="killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_S)",
         new="killed = replace(member, state=MemberState.STOPPING, deadline=None)",
         tests=_MEMBERS,
     ),
@@ -131,15 +144,17 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a stopped member is restarted when its process ends",
         file="core/member/lifecycle.py",
-        old="    if not member.wanted:\n",
-        new="    if not member.wanted and normal:\n",
+        old="if not member.wanted:",
+        new="if not member.wanted and is_normal:",
         tests=_MEMBERS,
     ),
     Fault(
         name="transient is restarted after a normal end",
         file="core/member/lifecycle.py",
-        old="(rules.restart is RestartType.TRANSIENT and normal)",
-        new="(rules.restart is RestartType.TRANSIENT and not normal)",
+        old="if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and is_normal):",
+        new=(
+            "if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and not is_normal):"
+        ),
         tests=_MEMBERS,
     ),
     Fault(
@@ -152,8 +167,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="failures are never forgiven",
         file="core/member/lifecycle.py",
-        old="    return replace(member, **_FORGIVEN) if member.failures and is_stable else member",
-        new="    return member",
+        old="return replace(member, **_RESET_FAILURE_COUNTS) if member.failures and is_stable else member",
+        new="return member",
         tests=_RECYCLING,
     ),
     Fault(
@@ -166,15 +181,18 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a successor takes dead processes for live ones",
         file="core/member/lifecycle.py",
-        old="    if member.process is not None and not alive:",
-        new="    if member.process is not None and not alive and member.state is MemberState.STARTING:",
+        old="if member.process is not None and not is_alive:",
+        new="if member.process is not None and not is_alive and member.state is MemberState.STARTING:",
         tests=_MEMBERS,
     ),
     Fault(
         name="an ended process is not deregistered",
         file="core/member/lifecycle.py",
-        old="    effects = _withdraw(member)\n    if not member.wanted:",
-        new="    effects = ()\n    if not member.wanted:",
+        old=(
+            '"""Return the member without its process, and what follows by its restart type."""\n'
+            "    effects = _build_withdraw_effects(member)"
+        ),
+        new=('"""Return the member without its process, and what follows by its restart type."""\n    effects = ()'),
         tests=_MEMBERS,
     ),
     Fault(
@@ -187,8 +205,16 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="back-off is reset by serving at all",
         file="core/member/lifecycle.py",
-        old="failed_starts=failed_starts, failed_checks=0)",
-        new="failed_starts=failed_starts, failed_checks=0, failures=0)",
+        old=(
+            "serving = _enter_state(member, MemberState.SERVING, reason, now, None, failed_starts=faile"
+            "d_starts, failed_checks=0)"
+        ),
+        new=(
+            "serving = _enter_state(\n"
+            "        member, MemberState.SERVING, reason, now, None, failed_starts=failed_starts, faile"
+            "d_checks=0, failures=0\n"
+            "    )"
+        ),
         tests=_MEMBERS,
     ),
     Fault(
@@ -222,36 +248,43 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="adoption: a found incarnation is not counted",
         file="core/agent/adoption.py",
-        old="        incarnation=max(found.incarnation, member.incarnation if member else 0),",
-        new="        incarnation=member.incarnation if member else 1,",
+        old="incarnation=max(found_process.incarnation, member.incarnation if member else 0),",
+        new="incarnation=member.incarnation if member else 1,",
         tests=_ADOPTION,
     ),
     Fault(
         name="a successor does not repeat the signal to a stopping member",
         file="core/member/lifecycle.py",
-        old="            return (*_withdraw(member), end)",
-        new="            return _withdraw(member)",
+        old="return (*_build_withdraw_effects(member), end)",
+        new="return _build_withdraw_effects(member)",
         tests=_MEMBERS,
     ),
     Fault(
         name="a successor does not check health",
         file="core/member/lifecycle.py",
-        old="            return (*probe, *_register(member))",
-        new="            return _register(member)",
+        old="return (*probe, *_build_register_effects(member))",
+        new="return _build_register_effects(member)",
         tests=_MEMBERS,
     ),
     Fault(
         name="a stopped member does not stay stopped",
         file="core/member/lifecycle.py",
-        old="wanted=False, planned=False, forced=forced",
-        new="planned=False, forced=forced",
+        old=(
+            "member = replace(\n"
+            "        member, wanted=False, planned=False, forced=forced, afterwards=fact.final_state, h"
+            "as_failed_run=False\n"
+            "    )"
+        ),
+        new=(
+            "member = replace(member, planned=False, forced=forced, afterwards=fact.final_state, has_failed_run=False)"
+        ),
         tests=_MEMBERS,
     ),
     Fault(
         name="a stop during the start is forgotten",
         file="core/member/lifecycle.py",
-        old="        return _kill(running, now) if member.forced else _terminate(running, now, rules)",
-        new="        return running, ()",
+        old="return _kill_process(running, now) if member.forced else _send_stop_signal(running, now, rules)",
+        new="return running, ()",
         tests=_MEMBERS,
     ),
     Fault(
@@ -278,8 +311,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="state file: restarts are not written",
         file="adapters/records/state_file.py",
-        old='        "restarts": list(group.restarts),',
-        new='        "restarts": [],',
+        old='"restarts": list(group.restart_times),',
+        new='"restarts": [],',
         tests=_STATE,
     ),
     Fault(
@@ -292,14 +325,14 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="state file: held members are not read",
         file="adapters/records/state_file.py",
-        old='                held=frozenset(str(name) for name in document["held"]),',
-        new="                held=frozenset(),",
+        old='                held_members=frozenset(str(name) for name in document["held"]),',
+        new="                held_members=frozenset(),",
         tests=_STATE,
     ),
     Fault(
         name="shared port: the first process that answers counts",
         file="adapters/connections/process_relay.py",
-        old="if inode is not None and await self._open_sockets([inode]):",
+        old="if inode is not None and await self._find_open_sockets([inode]):",
         new="if inode is not None:",
         tests=_SHARED_PORTS,
     ),
@@ -313,7 +346,7 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="shared port: the process beside gets connections before the right one listens",
         file="adapters/health/grpc_health.py",
-        old="            self._obstacle = relay.obstacle\n",
+        old="            self._explain_unreachable = relay.explain_unreachable\n",
         new="",
         tests=_SHARED_PORTS,
     ),

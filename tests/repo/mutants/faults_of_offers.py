@@ -11,8 +11,8 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: a successor takes over without an answer",
         file="core/agent/group.py",
-        old="case Fate.TAKES_OVER if self._awaits_offer(name):",
-        new="case Fate.TAKES_OVER if False:",
+        old="case SuccessorOutcome.TAKES_OVER if self._awaits_offer(name):",
+        new="case SuccessorOutcome.TAKES_OVER if False:",
         tests=_TREE,
     ),
     Fault(
@@ -39,56 +39,66 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: the next supervisor forgets what is unconfirmed",
         file="adapters/records/state_file.py",
-        old="sorted(group.offers.unconfirmed)",
-        new="[]",
+        old='"unconfirmed": sorted(group.offers.unconfirmed_members),',
+        new='"unconfirmed": [],',
         tests=_TREE,
     ),
     Fault(
         name="offers: a shared port is registered anew",
         file="actors/agent/registrations.py",
-        old="known.get(each.location, each.incarnation)",
-        new="each.incarnation",
+        old=(
+            "name: tuple(\n"
+            "                replace(each, incarnation=known.get(each.location, each.incarnation)) for "
+            "each in member_registrations\n"
+            "            )"
+        ),
+        new="name: tuple(replace(each, incarnation=each.incarnation) for each in member_registrations)",
         tests=_TREE,
     ),
     Fault(
         name="offers: a port that is handed over is withheld",
         file="adapters/balancing/balancer.py",
-        old="SUCCESSOR_TRIES = 3",
-        new="SUCCESSOR_TRIES = 0",
+        old="MAX_SUCCESSOR_ATTEMPTS = 3",
+        new="MAX_SUCCESSOR_ATTEMPTS = 0",
         tests=("tests/unit/adapters/balancing/test_objections.py",),
     ),
     Fault(
         name="failing calls: a doubt holds up no member",
         file="core/agent/trial.py",
-        old="    if trial.is_doubted:",
-        new="    if False:",
+        old="if trial.may_fail_more_calls:",
+        new="if False:",
         tests=_CALLS,
     ),
     Fault(
         name="failing calls: a doubt holds up no commit",
         file="core/agent/trial.py",
-        old="trial.attempts or trial.is_doubted",
-        new="trial.attempts",
+        old="if trial.unproven_since or trial.may_fail_more_calls:",
+        new="if trial.unproven_since:",
         tests=_CALLS,
     ),
     Fault(
         name="failing calls: a doubt holds up no successor",
         file="core/agent/successors.py",
-        old=" and not change.is_doubted",
-        new="",
+        old=(
+            "may_take_over = not is_on_trial or (\n"
+            "        change.is_proven and change.stage is TrialStage.REPLACE and not change.may_fail_mo"
+            "re_calls\n"
+            "    )"
+        ),
+        new="may_take_over = not is_on_trial or (change.is_proven and change.stage is TrialStage.REPLACE)",
         tests=_CALLS,
     ),
     Fault(
         name="failing calls: a moment of errors fails the change",
         file="core/agent/failing_calls.py",
-        old="if not goes_on:",
+        old="if not keeps_failing:",
         new="if False:",
         tests=_CALLS,
     ),
     Fault(
         name="failing calls: the old version's latest calls do not count",
         file="core/agent/failing_calls.py",
-        old="if not _is_higher(own, old.latest, old.margin):",
+        old="if not _has_higher_error_rate(own, old.latest_calls, old.margin):",
         new="if False:",
         tests=_CALLS,
     ),
@@ -102,8 +112,8 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="failing calls: the next supervisor forgets the old version",
         file="adapters/records/state_file.py",
-        old="group.calls.former.items()",
-        new="()",
+        old=('"former_calls": {service: list(calls) for service, calls in group.call_watch.final_old_calls.items()},'),
+        new='"former_calls": {service: list(calls) for service, calls in ()},',
         tests=_CALLS,
     ),
 )

@@ -24,15 +24,15 @@ FAULTS_OF_ORCA = (
     Fault(
         name="orca: a queue counts like work, so weights swing",
         file="worker/throughput.py",
-        old="WAITING_SHARE = 0.1",
-        new="WAITING_SHARE = 1.0",
+        old="WAITING_REQUEST_WEIGHT = 0.1",
+        new="WAITING_REQUEST_WEIGHT = 1.0",
         tests=_REPORTS,
     ),
     Fault(
         name="orca: a pause makes a member look slow",
         file="worker/throughput.py",
-        old="if self._marks and running:",
-        new="if self._marks:",
+        old="if self._samples and running:",
+        new="if self._samples:",
         tests=_REPORTS,
     ),
     Fault(
@@ -45,15 +45,25 @@ FAULTS_OF_ORCA = (
     Fault(
         name="balancing: long calls skip the balancer although other hosts call, too",
         file="client/choice.py",
-        old="is_explained and self._host_started >= OWN_PART * self._service_started",
-        new="is_explained",
+        old=(
+            "self._is_only_client = (\n"
+            "            is_explained and self._recent_host_calls >= ONLY_CLIENT_FRACTION * self._recen"
+            "t_service_calls\n"
+            "        )"
+        ),
+        new="self._is_only_client = is_explained",
         tests=("tests/unit/client/test_client_choice.py",),
     ),
     Fault(
         name="balancing: the calls of other processes do not count",
         file="client/choice.py",
-        old="0 if member.row is None else self._host_calls.count_others(member.row)",
-        new="0",
+        old=(
+            "return member.running_calls + (\n"
+            "            0 if member.row is None else self._host_calls.count_other_processes_calls(memb"
+            "er.row)\n"
+            "        )"
+        ),
+        new="return member.running_calls + (0)",
         tests=("tests/unit/client/test_client_members.py",),
     ),
     Fault(
@@ -66,15 +76,15 @@ FAULTS_OF_ORCA = (
     Fault(
         name="balancing: a hung balancer takes the whole time of a call",
         file="client/routing.py",
-        old="DISCOVERY_PART = 0.25",
-        new="DISCOVERY_PART = 1.0",
+        old="DISCOVERY_TIME_FRACTION = 0.25",
+        new="DISCOVERY_TIME_FRACTION = 1.0",
         tests=("tests/unit/client/test_client_outages.py",),
     ),
     Fault(
         name="balancing: members that fail alike are ejected",
         file="core/balancing/ejection.py",
-        old="siblings = compared = self._pool.minus(run.pool_before).minus(run.own)",
-        new="siblings = compared = Calls(self._pool.ended, 0)",
+        old="siblings = compared = self._pool_calls.subtract(run.pool_calls_before).subtract(run.own_calls)",
+        new="siblings = compared = CallCounts(self._pool_calls.ended, 0)",
         tests=("tests/unit/core/balancing/test_ejection.py",),
     ),
 )

@@ -11,7 +11,7 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: a member leads while its key is being deleted",
         file="core/peers/own_member.py",
-        old='local = replace(local, has_stopped=True, stop_why=local.stop_why or "it did not answer")',
+        old='local = replace(local, has_stopped=True, stop_reason=local.stop_reason or "it did not answer")',
         new="pass",
         tests=_TERMS,
     ),
@@ -25,29 +25,37 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: a leader goes on before the requests of the daemon before are known",
         file="core/peers/own_member.py",
-        old="local.over or state.is_heir or not (",
-        new="local.over or not (",
+        old=(
+            "if not local.is_connected or local.end_reason or state.is_taking_over_lease or not (local."
+            "has_joined or is_own):"
+        ),
+        new="if not local.is_connected or local.end_reason or not (local.has_joined or is_own):",
         tests=_TERMS,
     ),
     Fault(
         name="peers: a lease that etcd confirms at its end has all its keys",
         file="core/peers/session.py",
-        old="return replace(state, is_sure=False), [], ()",
+        old="return replace(state, is_listed_since_lease_lapse=False), [], ()",
         new="return state, [], ()",
         tests=_TERMS,
     ),
     Fault(
         name="peers: the next daemon forgets that a member may believe that it leads",
         file="core/peers/session.py",
-        old="until = now + rules.ttl_s if state.is_heir else 0.0",
+        old="until = now + rules.ttl_s if state.is_taking_over_lease else 0.0",
         new="until = 0.0",
         tests=_TERMS,
     ),
     Fault(
         name="peers: a term lasts as long as the lease",
         file="core/peers/own_member.py",
-        old=" - rules.margin_s",
-        new="",
+        old=(
+            "return (\n"
+            "        0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at +"
+            " rules.ttl_s) - rules.margin_s\n"
+            "    )"
+        ),
+        new="return 0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at + rules.ttl_s)",
         tests=_TERMS,
     ),
     Fault(
@@ -60,15 +68,22 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: the daemon forgets until when a member may believe that it leads",
         file="core/peers/own_member.py",
-        old="until=max(local.until, until) if leads else local.until",
-        new="until=0.0",
+        old=(
+            "local = replace(\n"
+            "            local,\n"
+            "            is_heartbeat_answered=True,\n"
+            "            token=token,\n"
+            "            leads_until=max(local.leads_until, until) if leads else local.leads_until,\n"
+            "        )"
+        ),
+        new="local = replace(local, is_heartbeat_answered=True, token=token, leads_until=0.0)",
         tests=_TERMS,
     ),
     Fault(
         name="peers: without etcd, the daemon is busy with a timer",
         file="core/follower.py",
-        old="    if state.follow_at is not None and now >= state.follow_at:\n",
-        new="    if state.follow_at is not None and now >= state.follow_at and may_list:\n",
+        old="if state.next_follow_at is not None and now >= state.next_follow_at:",
+        new="if state.next_follow_at is not None and now >= state.next_follow_at and may_list:",
         tests=_TERMS,
     ),
     Fault(
@@ -81,16 +96,19 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: all members are looked at after each change",
         file="core/peers/session.py",
-        old="        local = replace(local, change_at=now, pause_s=0.0, awaited=event.revision)\n",
-        new="        local = replace(local, change_at=now, pause_s=0.0, awaited=event.revision)\n"
-        "        return state.with_local(number, local), [], tuple(state.locals)\n",
+        old="local = replace(local, next_change_at=now, retry_delay_s=0.0, awaited_revision=event.revision)",
+        new=(
+            "local = replace(local, next_change_at=now, retry_delay_s=0.0, awaited_revision=event.revis"
+            "ion)\n"
+            "        return state.with_local_member(number, local), [], tuple(state.local_members)"
+        ),
         tests=_MANY,
     ),
     Fault(
         name="peers: a host is lost after one late answer",
         file="core/peers/host_watch.py",
-        old="0 < misses < MISSES",
-        new="0 < misses < 1",
+        old="if answer is known.state or 0 < misses < MISSES_UNTIL_LOST:",
+        new="if answer is known.state or 0 < misses < 1:",
         tests=("tests/unit/core/peers/test_peers_host_watch.py",),
     ),
     Fault(

@@ -11,15 +11,15 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: a refused write takes effect when an earlier request arrives",
         file="core/peers/slots.py",
-        old="        if not self.is_open:\n            return Settled",
-        new="        if True:\n            return Settled",
+        old="if not self.has_unanswered_request:",
+        new="if True:",
         tests=_MODEL,
     ),
     Fault(
         name="states: a closed write counts as written",
         file="core/peers/slots.py",
-        old="revision=found.mod_revision if found.value == Step.WRITE else 0",
-        new="revision=found.mod_revision",
+        old="return WriteResult(slot=slot, revision=found.mod_revision if found.value == WritePhase.WRITE else 0)",
+        new="return WriteResult(slot=slot, revision=found.mod_revision)",
         tests=_MODEL,
     ),
     Fault(
@@ -32,22 +32,22 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: a write of unknown outcome undoes a later one",
         file="peers/states.py",
-        old="while self._slots.open:",
+        old="while self._slots.unresolved_slots:",
         new="while False:",
         tests=_MODEL,
     ),
     Fault(
         name="states: late requests of the daemon before take effect",
         file="peers/states.py",
-        old="        writing = Writing(operations",
-        new="        conditions.pop()\n        writing = Writing(operations",
+        old="return _WriteAttemptResult(error=error)",
+        new="return _WriteAttemptResult(error=error)\n        conditions.pop()",
         tests=_MODEL,
     ),
     Fault(
         name="states: a write for which a member has not waited undoes a later one",
         file="peers/states.py",
-        old="                self._slots = self._slots.given_up(slot)\n",
-        new="                pass\n",
+        old="self._slots = self._slots.abandon(slot)",
+        new="pass",
         tests=_MODEL,
     ),
     Fault(
@@ -81,8 +81,14 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: transact does not depend on a missing key that it only read",
         file="cluster/draft.py",
-        old="else 0 for key in self._values}",
-        new="else 0 for key in self._values if key in self._entries or key in self._assigned}",
+        old="return {key: self._entries[key][1] if key in self._entries else 0 for key in self._values}",
+        new=(
+            "return {\n"
+            "            key: self._entries[key][1] if key in self._entries else 0\n"
+            "            for key in self._values\n"
+            "            if key in self._entries or key in self._assigned_keys\n"
+            "        }"
+        ),
         tests=("tests/e2e/peers/test_states.py",),
     ),
 )

@@ -13,15 +13,28 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: a client that comes back misses what was written late",
         file="web/api/received_events.py",
-        old="one.event.at >= self.since.get(one.host, 0.0)",
-        new="one.event.at >= max(self.since.values())",
+        old=(
+            "return self.add_new(\n"
+            "            host_event for host_event in events if host_event.event.at >= self.since.get(h"
+            "ost_event.host, 0.0)\n"
+            "        )"
+        ),
+        new=(
+            "return self.add_new(host_event for host_event in events if host_event.event.at >= max(self"
+            ".since.values()))"
+        ),
         tests=_EVENTS,
     ),
     Fault(
         name="streams: the id of an event grows for ever",
         file="web/api/received_events.py",
-        old="if at >= self.since.get(host, 0.0)}",
-        new="}",
+        old=(
+            "self._events_by_digest = {\n"
+            "            each: (host, at) for each, (host, at) in self._events_by_digest.items() if at "
+            ">= self.since.get(host, 0.0)\n"
+            "        }"
+        ),
+        new="self._events_by_digest = {each: (host, at) for each, (host, at) in self._events_by_digest.items()}",
         tests=_EVENTS,
     ),
     Fault(
@@ -34,7 +47,7 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: they outlive their token",
         file="web/api/streams.py",
-        old="                if not asked.is_valid():\n                    return\n",
+        old="                if not api_request.is_token_valid():\n                    return\n",
         new="",
         tests=_STREAMS,
     ),
@@ -48,22 +61,24 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: a change that comes during a look is missed",
         file="adapters/output/changed_files.py",
-        old="        self._unwatched |= {path for path in found if not self._changes.await_change(path)}\n",
+        old=(
+            "        self._unwatched_paths |= {path for path in found if not self._changes.watch_next_change(path)}\n"
+        ),
         new="",
         tests=_FILES,
     ),
     Fault(
         name="streams: nobody hears that lines are missing",
         file="adapters/output/member_output.py",
-        old="                self.has_missed = self.is_behind = True\n",
-        new="                self.is_behind = True\n",
+        old="self.has_missed_lines = self.is_behind = True",
+        new="self.is_behind = True",
         tests=_FOLLOWER,
     ),
     Fault(
         name="streams: a slow client gets the same part of a rotated log again and again",
         file="adapters/output/member_output.py",
-        old="replace(at, rotated_end=end) if is_back else replace(at, offset=end)",
-        new="at",
+        old="self.position = replace(at, rotated_end=end) if is_name_restored else replace(at, offset=end)",
+        new="self.position = at",
         tests=_FOLLOWER,
     ),
 )

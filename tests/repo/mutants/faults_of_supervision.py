@@ -85,14 +85,14 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="the gate is open from the start",
         file="core/agent/group.py",
-        old='self._enter(Phase.RUNNING if self._group.gate_open else Phase.WAITING, "")',
-        new='self._enter(Phase.RUNNING, "")',
+        old='self._enter_phase(AgentPhase.RUNNING if self._group.is_gate_open else AgentPhase.WAITING, "")',
+        new='self._enter_phase(AgentPhase.RUNNING, "")',
         tests=_MEMBERS,
     ),
     Fault(
         name="incarnations start over when a member comes back",
         file="core/agent/group.py",
-        old="last = self._group.retired.get(name, 0)",
+        old="last = self._group.retired_incarnations.get(name, 0)",
         new="last = 0",
         tests=_MEMBERS,
     ),
@@ -120,22 +120,32 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="a change: a member that ends meanwhile starts with the new specification",
         file="core/agent/trial.py",
-        old="self.goal[name] for name in self.taken if name in self.goal}",
-        new="self.goal[name] for name in self.goal}",
+        old=(
+            "now = kept | {name: self.goal_fingerprints[name] for name in self.switched_at if name in s"
+            "elf.goal_fingerprints}"
+        ),
+        new="now = kept | {name: self.goal_fingerprints[name] for name in self.goal_fingerprints}",
         tests=_TRIAL,
     ),
     Fault(
         name="a change: all members follow a canary",
         file="core/agent/trial.py",
-        old="min(left, trial.most - sum(map(trial.changes, trial.taken)))",
-        new="left",
+        old=(
+            "return (\n"
+            "        left\n"
+            "        if trial.max_members is None\n"
+            "        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.swit"
+            "ched_at))))\n"
+            "    )"
+        ),
+        new="return left if trial.max_members is None else max(0, left)",
         tests=_TRIAL,
     ),
     Fault(
         name="a change: the number of a failed successor is given again",
         file="core/agent/group.py",
-        old="        return max(*own, self._group.retired.get(name, 0), 0)",
-        new="        return max(*own, 0)",
+        old="return max(*own, self._group.retired_incarnations.get(name, 0), 0)",
+        new="return max(*own, 0)",
         tests=_TRIAL,
     ),
     Fault(
@@ -176,15 +186,15 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="agents: a gate opens early",
         file="core/tree/cluster_agents.py",
-        old="        if agent is not None and condition not in agent.report.reached:",
-        new="        if agent is not None and not agent.report.reached:",
+        old="if agent is not None and condition not in agent.report.met_conditions:",
+        new="if agent is not None and not agent.report.met_conditions:",
         tests=_CLUSTER,
     ),
     Fault(
         name="agents: an essential agent gives up and the cluster goes on",
         file="core/tree/cluster_agents.py",
-        old="    if agent.essential:",
-        new="    if agent.essential and cluster.restarts:",
+        old="if agent.is_essential:",
+        new="if agent.is_essential and cluster.restart_times:",
         tests=_CLUSTER,
     ),
     Fault(
@@ -225,15 +235,17 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="members that restart together are forgotten",
         file="core/agent/group.py",
-        old="held=self._group.held | {name} | frozenset(companions))",
-        new="held=self._group.held)",
+        old=(
+            "self._group = replace(self._group, held_members=self._group.held_members | {name} | frozenset(companions))"
+        ),
+        new="self._group = replace(self._group, held_members=self._group.held_members)",
         tests=_MEMBERS,
     ),
     Fault(
         name="restarts of a group count once for each member",
         file="core/agent/group.py",
-        old="        if notice.member_id in self._group.held:\n",
-        new="        if notice.member_id in self._group.held and self._rules.intensity is None:\n",
+        old="if notice.member_id in self._group.held_members:",
+        new="if notice.member_id in self._group.held_members and self._rules.intensity is None:",
         tests=_MEMBERS,
     ),
     Fault(
@@ -246,8 +258,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="companions end in order, not in reverse",
         file="core/agent/group.py",
-        old="        self._apply(reversed(companions), ReplaceRequested(reason=reason))",
-        new="        self._apply(companions, ReplaceRequested(reason=reason))",
+        old="self._apply_fact(reversed(companions), ReplaceRequested(reason=reason))",
+        new="self._apply_fact(companions, ReplaceRequested(reason=reason))",
         tests=_MEMBERS,
     ),
     Fault(
@@ -260,8 +272,14 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="members of an agent that gave up are not stopped",
         file="core/agent/group.py",
-        old="self._apply(others, StopRequested(reason=f",
-        new="self._apply(others[:0], StopRequested(reason=f",
+        old=(
+            'self._apply_fact(others, StopRequested(reason=f"{reason}; agent given up", final_state=Mem'
+            "berState.FAILED))"
+        ),
+        new=(
+            'self._apply_fact(others[:0], StopRequested(reason=f"{reason}; agent given up", final_state'
+            "=MemberState.FAILED))"
+        ),
         tests=_MEMBERS,
     ),
     Fault(
@@ -274,8 +292,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="a rolling restart goes on after a replacement that does not serve",
         file="core/agent/rolling.py",
-        old="        elif member.state not in HAS_SERVED and not member.completed:",
-        new="        elif member.state is MemberState.FAILED:",
+        old="elif member.state not in SERVED_STATES and not member.completed:",
+        new="elif member.state is MemberState.FAILED:",
         tests=("tests/unit/core/agent/test_rollout.py",),
     ),
     Fault(
@@ -288,8 +306,18 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="too many replaced at once",
         file="core/agent/rolling.py",
-        old="    slots = max_unavailable - sum(",
-        new="    slots = 1 + max_unavailable - sum(",
+        old=(
+            "slots = max_unavailable - sum(\n"
+            "        member.state in UNAVAILABLE_STATES for name, member in members.items() if name in "
+            "configured_members"
+        ),
+        new=(
+            "slots = (\n"
+            "        1\n"
+            "        + max_unavailable\n"
+            "        - sum(member.state in UNAVAILABLE_STATES for name, member in members.items() if na"
+            "me in configured_members)"
+        ),
         tests=_ROLLING,
     ),
     Fault(
@@ -309,8 +337,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="actors: leftover processes are not stopped",
         file="core/tree/child_actors.py",
-        old="    if was_asked and 0 < child.unconfirmed_stops < child.spec.stop_tries:",
-        new="    if False:",
+        old="if was_asked and 0 < child.unconfirmed_stops < child.spec.max_stop_attempts:",
+        new="if False:",
         tests=_TREE,
     ),
     Fault(

@@ -27,15 +27,18 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="metrics: a host that is lost counts as joined",
         file="actors/metrics/families.py",
-        old="host.state == HostState.JOINED",
-        new="host.state != HostState.AWAITED",
+        old='MetricSample((("host", host.name),), host.state == HostPresence.JOINED)',
+        new='MetricSample((("host", host.name),), host.state != HostPresence.AWAITED)',
         tests=_METRICS,
     ),
     Fault(
         name="traces: the cluster replaces attributes that the user has set",
         file="core/member/telemetry.py",
-        old="zip(_OWN, values, strict=True) if key not in known]",
-        new="zip(_OWN, values, strict=True)]",
+        old=(
+            'own = [f"{key}={quote(value)}" for key, value in zip(_OWN_ATTRIBUTES, values, strict=True)'
+            " if key not in known]"
+        ),
+        new='own = [f"{key}={quote(value)}" for key, value in zip(_OWN_ATTRIBUTES, values, strict=True)]',
         tests=_NAMES,
     ),
     Fault(
@@ -48,8 +51,8 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="traces: a cluster has the name of the member that has launched it",
         file="core/member/telemetry.py",
-        old='not any(item.startswith(f"{_MEMBER}=") for item in items)',
-        new="items",
+        old='if not any(item.startswith(f"{_MEMBER_ATTRIBUTE}=") for item in items):',
+        new="if items:",
         tests=_NAMES,
     ),
     Fault(
@@ -62,7 +65,7 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="traces: a stream of responses begins a trace of its own",
         file="client/balanced_channel.py",
-        old='options["metadata"] = with_trace(options["metadata"])',
+        old='options["metadata"] = add_trace_metadata(options["metadata"])',
         new="pass",
         tests=_CALLS,
     ),

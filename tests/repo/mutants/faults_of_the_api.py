@@ -13,75 +13,80 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: a removed or broken tokens file leaves its tokens valid",
         file="web/api/server.py",
-        old="self._read_as, self._tokens = signature, ()",
-        new="self._read_as = signature",
+        old="self._tokens_file_signature, self._tokens = signature, ()",
+        new="self._tokens_file_signature = signature",
         tests=("tests/e2e/api/test_guards.py",),
     ),
     Fault(
         name="api: a limited token gets errors as they are",
         file="web/api/app.py",
-        old='return await limit_answer(asked, "error", _describe_failure(error))',
-        new="return _describe_failure(error)",
+        old='return await filter_response(api_request, "error", _build_error_response(error))',
+        new="return _build_error_response(error)",
         tests=_RIGHTS,
     ),
     Fault(
         name="api: a limited token gets streams as they are",
         file="web/api/rights.py",
-        old="return Stream(_limit_pieces(limited, schema, answer.pieces))",
+        old="return StreamResult(_filter_chunks(answer_filter, schema, answer.chunks))",
         new="return answer",
         tests=_RIGHTS,
     ),
     Fault(
         name="api: with `all`, a limited token commands every agent",
         file="web/api/app.py",
-        old="asked = replace(asked, selectors=await run_in_threadpool(select_running, asked))",
+        old=(
+            "api_request = replace(api_request, selectors=await run_in_threadpool(resolve_running_selec"
+            "tors, api_request))"
+        ),
         new="pass",
         tests=_RIGHTS,
     ),
     Fault(
         name="api: new lines of a stream show secrets",
         file="web/api/streams.py",
-        old='"".join, _pieces(mask.apply(found)))',
-        new='"".join, _pieces(found))',
+        old=('lines = await run_in_threadpool("".join, _encode_output_chunks(mask.apply(found))) if found else ""'),
+        new='lines = await run_in_threadpool("".join, _encode_output_chunks(found)) if found else ""',
         tests=("tests/e2e/api/test_masked_logs.py",),
     ),
     Fault(
         name="api: a client gets an answer that was begun before it asked",
         file="web/api/documents.py",
-        old="""            del awaited[question]
-            with collected_remarks() as remarks:
-                document = await run_in_threadpool(answer, asked)
-""",
-        new="""            with collected_remarks() as remarks:
-                document = await run_in_threadpool(answer, asked)
-            del awaited[question]
-""",
+        old=(
+            "del pending_responses[request_key]\n"
+            "            with collect_remarks() as remarks:\n"
+            "                document = await run_in_threadpool(answer, api_request)"
+        ),
+        new=(
+            "with collect_remarks() as remarks:\n"
+            "                document = await run_in_threadpool(answer, api_request)\n"
+            "            del pending_responses[request_key]"
+        ),
         tests=_SHARED,
     ),
     Fault(
         name="api: clients with different questions share an answer",
         file="web/api/documents.py",
-        old="question = (asked.selectors, asked.token.agents, *asked.values.items())",
-        new="question = tuple(asked.values.items())",
+        old="request_key = (api_request.selectors, api_request.token.agents, *api_request.values.items())",
+        new="request_key = tuple(api_request.values.items())",
         tests=_SHARED,
     ),
     Fault(
         name="api: what a document lacks is in the log alone",
         file="web/api/documents.py",
-        old="            return json_response(document, remarks=remarks)",
-        new="            return json_response(document)",
+        old="return build_json_response(document, remarks=remarks)",
+        new="return build_json_response(document)",
         tests=_SHARED,
     ),
     Fault(
         name="api: the failure of a command is one of the server",
-        file="web/api/own_process.py",
-        old="raise _ERRORS.get(ended.returncode, OperationError)(said)",
-        new="raise OperationError(said)",
+        file="web/api/command_subprocess.py",
+        old="raise _ERRORS_BY_EXIT_CODE.get(result.returncode, OperationError)(message)",
+        new="raise OperationError(message)",
         tests=_DOCUMENTS,
     ),
     Fault(
         name="api: only the first of several members is explained",
-        file="web/api/reading.py",
+        file="web/api/read_operations.py",
         old='return {**first, "others": others} if others else first',
         new="return first",
         tests=_DOCUMENTS,
@@ -89,7 +94,7 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: a limited token does not get the description",
         file="web/api/openapi.py",
-        old="        is_for_all=True,\n",
+        old="        is_cluster_independent=True,\n",
         new="",
         tests=_DESCRIPTION,
     ),

@@ -19,8 +19,8 @@ FAULTS_OF_THE_CONFIGURATION = (
     Fault(
         name="configuration: an old code page is a fault in comments, too",
         file="config/yaml/document.py",
-        old="not text.unreadable or",
-        new="not text.unreadable and",
+        old="return root if not text.invalid_bytes or _validate_utf8(root, text, report) else None",
+        new="return root if not text.invalid_bytes and _validate_utf8(root, text, report) else None",
         tests=_FILES,
     ),
     Fault(
@@ -40,8 +40,8 @@ FAULTS_OF_THE_CONFIGURATION = (
     Fault(
         name="configuration: a lost backslash is not reported",
         file="config/keys/unintended_values.py",
-        old="if any(_LOST_BACKSLASH",
-        new="if all(_LOST_BACKSLASH",
+        old="if any(_LOST_BACKSLASH.fullmatch(piece) for piece in pieces):",
+        new="if build_all_plans(_LOST_BACKSLASH.fullmatch(piece) for piece in pieces):",
         tests=_SLIPS,
     ),
     Fault(

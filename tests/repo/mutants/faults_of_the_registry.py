@@ -40,29 +40,29 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="owners: followers are notified before all owners have announced",
         file="core/registry/local_registry.py",
-        old="return not self.awaited",
-        new="return len(self.awaited) <= 1",
+        old="return not self.awaited_owners",
+        new="return len(self.awaited_owners) <= 1",
         tests=_OWN,
     ),
     Fault(
         name="owners: an announcement does not remove old registrations",
         file="core/registry/local_registry.py",
-        old="if entry.owner != owner}",
-        new="}",
+        old="entries = {location: entry for location, entry in registry.entries.items() if entry.owner != owner}",
+        new="entries = {location: entry for location, entry in registry.entries.items()}",
         tests=_OWN,
     ),
     Fault(
         name="store: a failed write is not repeated",
         file="core/registry/registrar.py",
-        old="        dirty=state.dirty | frozenset(event.keys),\n",
+        old="        dirty_keys=state.dirty_keys | frozenset(event.keys),\n",
         new="",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: keys are not written again after the lease has ended",
         file="core/follower.py",
-        old='return list_again(state, "the lease has ended", now), ',
-        new="return state, ",
+        old='return schedule_relisting(state, "the lease has ended", now), LeaseLoss.CERTAIN',
+        new="return state, LeaseLoss.CERTAIN",
         tests=_REGISTRAR,
     ),
     Fault(
@@ -75,36 +75,36 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: keys are not listed again after a compaction",
         file="core/follower.py",
-        old="return list_again(state, event.reason, now + FIRST_RETRY_S), None",
-        new="return resume(state, now + FIRST_RETRY_S), None",
+        old="return schedule_relisting(state, event.reason, now + FIRST_RETRY_S), None",
+        new="return schedule_watch_resumption(state, now + FIRST_RETRY_S), None",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: an answer to an older request counts",
         file="core/follower.py",
-        old="        case _ if event.number != state.number:\n            return state, None\n",
+        old="        case _ if event.number != state.request_number:\n            return state, None\n",
         new="",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: no pause after a failure",
         file="core/follower.py",
-        old="return min(max(FIRST_RETRY_S, away_s / 5), LAST_RETRY_S)",
+        old="return min(max(FIRST_RETRY_S, away_s / 5), MAX_RETRY_S)",
         new="return 0.0",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: a check finds no lost change",
         file="core/follower.py",
-        old="missing = frozenset(differing.difference(check.delivered))",
+        old="missing = frozenset(differing.difference(check.delivered_keys))",
         new="missing: frozenset[str] = frozenset()",
         tests=_FOLLOWER,
     ),
     Fault(
         name="store: a change that overtakes a check counts as lost",
         file="core/follower.py",
-        old="differing.difference(check.delivered)",
-        new="differing",
+        old="missing = frozenset(differing.difference(check.delivered_keys))",
+        new="missing = frozenset(differing)",
         tests=_FOLLOWER,
     ),
     Fault(
@@ -152,7 +152,7 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: held locations never expire",
         file="core/registry/registrar.py",
-        old="expired = {location for location, each in state.held.items() if now >= each.until}",
+        old="expired = {location for location, each in state.held_locations.items() if now >= each.expires_at}",
         new="expired: set[Location] = set()",
         tests=_REGISTRAR,
     ),
@@ -166,8 +166,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="memory: a lease ends and its keys stay",
         file="adapters/etcd/memory.py",
-        old="        self._apply([Delete(key=key) for key in keys])\n        del self._leases[lease]",
-        new="        self._apply([Delete(key=key) for key in keys[1:]])\n        del self._leases[lease]",
+        old="self._apply_operations([Delete(key=key) for key in keys])",
+        new="self._apply_operations([Delete(key=key) for key in keys[1:]])",
         tests=_STORE,
     ),
     Fault(
@@ -187,7 +187,11 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="etcd: the answer of a replaced leader keeps leases alive",
         file="adapters/etcd/store.py",
-        old="            if await self._leaders_term(patience_s) != kept.header.raft_term:\n                continue\n",
+        old=(
+            "            if await self._read_leader_term(confirmation_timeout_s) != kept.header.raft_te"
+            "rm:\n"
+            "                continue\n"
+        ),
         new="",
         tests=("tests/unit/adapters/etcd/test_store_etcd_confirmation.py",),
     ),
@@ -236,15 +240,15 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="ranking: full locations rank like free ones",
         file="core/balancing/ranking.py",
-        old="standing = 1 if candidate.is_stale else 0 if load < 1.0 else 2",
-        new="standing = 1 if candidate.is_stale else 0",
+        old="capacity_tier = 1 if candidate.is_stale else 0 if load < 1.0 else 2",
+        new="capacity_tier = 1 if candidate.is_stale else 0",
         tests=_RANKING,
     ),
     Fault(
         name="ranking: equal locations have no order",
         file="core/balancing/ranking.py",
-        old="return (standing, load, host_load, used_at, lot, host, location.port)",
-        new="return (standing, load, host_load, used_at, lot)",
+        old="return (capacity_tier, load, host_load, used_at, tie_breaker, host, location.port)",
+        new="return (capacity_tier, load, host_load, used_at, tie_breaker)",
         tests=_RANKING,
     ),
 )

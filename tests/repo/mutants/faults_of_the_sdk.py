@@ -10,8 +10,8 @@ FAULTS_OF_THE_SDK = (
     Fault(
         name="sdk: a part of a state from before a broken connection stays",
         file="cluster/state_copy.py",
-        old='may have brought a part."""\n        self._arriving = []',
-        new='may have brought a part."""',
+        old='connection has brought."""\n        self._partial_entries = []',
+        new='connection has brought."""',
         tests=_CONNECTION,
     ),
     Fault(
@@ -24,21 +24,21 @@ FAULTS_OF_THE_SDK = (
     Fault(
         name="sdk: signs of life wait until there is nothing else to send",
         file="cluster/outbox.py",
-        old="while self._waiting and boot_clock() < until:",
-        new="while self._waiting:",
+        old="while self._send_queue and read_boot_clock() < until:",
+        new="while self._send_queue:",
         tests=_CONNECTION,
     ),
     Fault(
         name="sdk: a daemon from before an upgrade gets questions that it does not know",
         file="cluster/outbox.py",
-        old="        for each in self.pending:\n            self._fail_if_lacking(each)",
+        old="        for each in self.pending_requests:\n            self._fail_if_unsupported(each)\n",
         new="",
         tests=_CONNECTION,
     ),
     Fault(
         name="sdk: what waits for the daemon may fill the memory",
         file="cluster/outbox.py",
-        old="return self._posted_bytes - self._sent_bytes > MOST_UNSENT_BYTES",
+        old="return self._posted_bytes - self._sent_bytes > MAX_UNSENT_BYTES",
         new="return False",
         tests=_CONNECTION,
     ),

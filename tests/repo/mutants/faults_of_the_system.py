@@ -11,15 +11,15 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="guardian: a cluster that gave up has stopped in order",
         file="daemon/launcher/loop.py",
-        old="self._failed or message.failed",
-        new="self._failed",
+        old="self._has_failed = self._has_failed or message.has_failed",
+        new="self._has_failed = self._has_failed",
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: the second Ctrl+C is as patient as the first",
         file="daemon/launcher/loop.py",
-        old="        return Stop(force=again)\n",
-        new="        return Stop()\n",
+        old="return StopActor(force=again)",
+        new="return StopActor()",
         tests=_GUARDIAN,
     ),
     Fault(
@@ -32,15 +32,15 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="guardian: a new tree does not learn of an agent that was being removed",
         file="daemon/launcher/loop.py",
-        old="            former=self._deploys.removed,\n",
+        old="            removed_agents=self._deploys.removed_agents,\n",
         new="",
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: a configuration that the root refuses holds for the next tree",
         file="daemon/launcher/deploys.py",
-        old="            # The root reports the consequences, also a refusal.\n",
-        new="            self._use(spec)\n",
+        old="# The root reports the consequences, also a refusal.",
+        new="self._set_spec(spec)",
         tests=_GUARDIAN,
     ),
     Fault(
@@ -60,22 +60,28 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="ports: a taken port of the balancer is found too late",
         file="daemon/launcher/listening_ports.py",
-        old="if not _comes_free(host, port, patience_s):",
-        new="if patience_s and not _comes_free(host, port, patience_s):",
+        old="if not _wait_until_free(host, port, timeout_s):",
+        new="if timeout_s and not _wait_until_free(host, port, timeout_s):",
         tests=("tests/unit/daemon/launcher/test_listening_ports.py",),
     ),
     Fault(
         name="running: of several clusters the first one is meant",
         file="transport/running_clusters.py",
-        old="possible_clusters([directory.name for directory in running])",
-        new="possible_clusters([directory.name for directory in running])[:1]",
+        old="meant = select_default_clusters([directory.name for directory in running])",
+        new="meant = select_default_clusters([directory.name for directory in running])[:1]",
         tests=("tests/unit/transport/test_finding_clusters.py",),
     ),
     Fault(
         name="cookie: one that others can read will do",
         file="util/secret_file.py",
-        old="Rules(refused=~Flaw.NO_OWNER_READ, allowed",
-        new="Rules(refused=Flaw.PUBLIC_WRITE, allowed",
+        old=(
+            "COOKIE_RULES: Final = SecretFileRules(refused_flaws=~FileFlaw.NO_OWNER_READ, allowed_flaws"
+            "=FileFlaw.NO_OWNER_READ)"
+        ),
+        new=(
+            "COOKIE_RULES: Final = SecretFileRules(refused_flaws=FileFlaw.PUBLIC_WRITE, allowed_flaws=F"
+            "ileFlaw.NO_OWNER_READ)"
+        ),
         tests=("tests/unit/transport/test_cookie.py",),
     ),
     Fault(
@@ -95,8 +101,14 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: carries out a command with an unknown selector",
         file="daemon/root/root.py",
-        old="if not members or chosen.unknown or",
-        new="if not members or",
+        old=(
+            "if (\n"
+            "                not members\n"
+            "                or chosen.unknown_selectors\n"
+            "                or (request.command is MemberCommand.RUN_NOW and agent.job is None)\n"
+            "            ):"
+        ),
+        new="if not members or (request.command is MemberCommand.RUN_NOW and agent.job is None):",
         tests=_OPERATORS,
     ),
     Fault(
@@ -109,15 +121,15 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: a command is lost while a supervisor is replaced",
         file="daemon/root/root.py",
-        old="        for command in self._pending.for_successor(name, self._view.members):\n",
-        new="        for command in ():\n",
+        old="for command in self._pending_commands.list_commands_to_resend(name, self._view.members):",
+        new="for command in ():",
         tests=("tests/unit/daemon/root/test_actors_that_die.py",),
     ),
     Fault(
         name="root: scaling is lost with the tree",
         file="daemon/root/root.py",
-        old="            self._launcher.send(\n                Scaled(",
-        new="            print(\n                Scaled(",
+        old="            self._launcher.send(\n",
+        new="            print(\n",
         tests=("tests/unit/cli/commands/test_commanding_members.py",),
     ),
     Fault(
@@ -144,7 +156,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="balancer: takes the first part of the registry for all of it",
         file="actors/balancer/balancer_actor.py",
-        old="        if change.more:\n            return\n",
+        old="        if change.has_more_parts:\n            return\n",
         new="",
         tests=("tests/unit/actors/balancer/test_balancer_actor.py",),
     ),
@@ -158,8 +170,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="registry: a supervisor that was replaced is listened to",
         file="actors/registry/registry_actor.py",
-        old="        return message.introduction < newest\n",
-        new="        return message.introduction < 0\n",
+        old="return message.epoch < newest",
+        new="return message.epoch < 0",
         tests=("tests/unit/daemon/root/test_late_messages.py",),
     ),
     Fault(
@@ -172,8 +184,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="metrics: restarts are counted for the next member",
         file="actors/metrics/families.py",
-        old="start=(_number_of(member) - 1) * len(KINDS))",
-        new="start=_number_of(member) * len(KINDS))",
+        old=("for slot, kind in enumerate(RESTART_KINDS, start=(_get_member_number(member) - 1) * len(RESTART_KINDS))"),
+        new="for slot, kind in enumerate(RESTART_KINDS, start=_get_member_number(member) * len(RESTART_KINDS))",
         tests=("tests/unit/actors/metrics/test_metrics_families.py",),
     ),
     Fault(

@@ -17,8 +17,8 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: crashes count in the intensity of the tree",
         file="core/tree/child_actors.py",
-        old="return _follow_own_rule(state, child, reason, now)",
-        new="return _restart(state, child, reason, now)",
+        old="return _apply_restart_rule(state, child, reason, now)",
+        new="return _restart_or_give_up(state, child, reason, now)",
         tests=_TREE,
     ),
     Fault(
@@ -31,43 +31,46 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: transient counts a crash as done",
         file="core/tree/child_actors.py",
-        old="if rule.restart is RestartType.TRANSIENT and child.finished:",
+        old="if rule.restart is RestartType.TRANSIENT and child.has_finished:",
         new="if rule.restart is RestartType.TRANSIENT:",
         tests=_TREE,
     ),
     Fault(
         name="user actors: the stop waits for a given-up actor",
         file="core/tree/child_actors.py",
-        old="left = [c for c in state.children.values() if c.state not in AT_REST]",
+        old="left = [c for c in state.children.values() if c.state not in FINAL_ACTOR_STATES]",
         new="left = [c for c in state.children.values() if c.state is not ActorState.STOPPED]",
         tests=_TREE,
     ),
     Fault(
         name="user actors: earlier restarts count after a fresh start",
         file="core/tree/child_actors.py",
-        old="fresh = replace(child, restarts=(), failures=0) if child.state in AT_REST else child",
+        old=(
+            "fresh = replace(child, restart_times=(), consecutive_failures=0) if child.state in FINAL_A"
+            "CTOR_STATES else child"
+        ),
         new="fresh = child",
         tests=_TREE,
     ),
     Fault(
         name="user actors: requirements do not apply to named hosts",
         file="core/tree/user_actor_hosts.py",
-        old="and not lacking(actor.requires, host.capabilities)",
-        new="and (actor.hosts or not lacking(actor.requires, host.capabilities))",
+        old="and not list_missing_capabilities(actor.requires, host.capabilities)",
+        new="and (actor.hosts or not list_missing_capabilities(actor.requires, host.capabilities))",
         tests=_FINDING,
     ),
     Fault(
         name="user actors: requests wait for a given-up actor",
         file="core/hosts/finding.py",
-        old="            trouble = Trouble.ENDED",
-        new="            trouble = Trouble.AWAY",
+        old="problem = ActorProblem.ENDED",
+        new="problem = ActorProblem.AWAY",
         tests=_FINDING,
     ),
     Fault(
         name="user actors: requests wait for a lost host",
         file="core/hosts/finding.py",
-        old="trouble = Trouble.LOST if host.state is HostState.LOST else Trouble.AWAY",
-        new="trouble = Trouble.AWAY",
+        old="problem = ActorProblem.LOST if host.state is HostPresence.LOST else ActorProblem.AWAY",
+        new="problem = ActorProblem.AWAY",
         tests=_FINDING,
     ),
     Fault(
@@ -80,22 +83,24 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: a known address is used for ever",
         file="actors/user_actor.py",
-        old="if known.address is not None and now < known.known_until and not known.unsent:",
-        new="if known.address is not None and not known.unsent:",
+        old=(
+            "if recipient.address is not None and now < recipient.address_expires_at and not recipient.unsent_messages:"
+        ),
+        new="if recipient.address is not None and not recipient.unsent_messages:",
         tests=_ACTORS,
     ),
     Fault(
         name="user actors: a crash does not refuse the request",
         file="actors/user_actor.py",
-        old='            self._refuse(self._sender, f"{self.name} crashed: {reason}")',
-        new="            self._sender = None",
+        old='self._refuse_request(self._sender, f"{self.name} crashed: {reason}")',
+        new="self._sender = None",
         tests=_ACTORS,
     ),
     Fault(
         name="user actors: a message for another actor is handled",
         file="actors/user_actor.py",
-        old="        if letter.to != self.name:",
-        new='        if letter.to == "":',
+        old="if envelope.to != self.name:",
+        new='if envelope.to == "":',
         tests=_ACTORS,
     ),
     Fault(
@@ -122,8 +127,8 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: a class of the configuration's folder hides another one",
         file="adapters/members/actor_class.py",
-        old="sys.path.append(folder)",
-        new="sys.path.insert(0, folder)",
+        old="sys.path.append(directory)",
+        new="sys.path.insert(0, directory)",
         tests=_CONFIG,
     ),
 )

@@ -11,8 +11,8 @@ FAULTS_OF_XDS_CALLS = (
     Fault(
         name="xds calls: clients hear of changes too late",
         file="adapters/xds/control_plane.py",
-        old="                asyncio.get_running_loop().call_soon(self._update)\n",
-        new="                asyncio.get_running_loop().call_later(0.5, self._update)\n",
+        old="asyncio.get_running_loop().call_soon(self._publish_changed_services)",
+        new="asyncio.get_running_loop().call_later(0.5, self._publish_changed_services)",
         tests=_CALLS,
     ),
     Fault(
@@ -25,8 +25,8 @@ FAULTS_OF_XDS_CALLS = (
     Fault(
         name="xds calls: chance changes weights",
         file="core/balancing/weights.py",
-        old="> TOLERATED_STEPS + doubt:",
-        new="> TOLERATED_STEPS:",
+        old="if abs(steps - member.weight_exponent) > TOLERATED_STEPS + noise_steps:",
+        new="if abs(steps - member.weight_exponent) > TOLERATED_STEPS:",
         tests=_WEIGHTS,
     ),
 )

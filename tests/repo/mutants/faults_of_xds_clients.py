@@ -12,7 +12,7 @@ _BOOTSTRAP = ("tests/unit/cli/commands/test_xds_bootstrap.py",)
 FAULTS_OF_XDS_CLIENTS = (
     Fault(
         name="xds clients: a repeated rejection is reported again after a while",
-        file="core/xds/repeated.py",
+        file="core/xds/new_rejections.py",
         old="        if last.pop(key, None) is None:\n",
         new="        if key in last:\n            continue\n        if last.pop(key, None) is None:\n",
         tests=_NEWS,
@@ -20,36 +20,47 @@ FAULTS_OF_XDS_CLIENTS = (
     Fault(
         name="xds clients: those of the other frontends are missing",
         file="actors/balancer/balancer_actor.py",
-        old="        if request.others:\n",
-        new="        if not request.others:\n            return\n        if len(request.others) > 1:\n",
+        old="if request.remaining_frontends:",
+        new=(
+            "if not request.remaining_frontends:\n            return\n        if len(request.remaining_frontends) > 1:"
+        ),
         tests=_LISTED,
     ),
     Fault(
         name="xds clients: a client's reason can forge lines",
         file="actors/balancer/xds_clients.py",
-        old="reason = brief(rejection.reason, most=LONGEST_REASON)",
-        new="reason = rejection.reason[:LONGEST_REASON]",
+        old="reason = to_printable_line(rejection.reason, max_length=MAX_REASON_CHARS)",
+        new="reason = rejection.reason[:MAX_REASON_CHARS]",
         tests=_LISTED,
     ),
     Fault(
         name="xds clients: rejections of the other frontends are no events",
         file="actors/balancer/balancer_actor.py",
-        old="        if self._xds is not None and rejected:\n",
-        new="        if self._xds is not None and rejected and self._is_first:\n",
+        old="if self._xds is not None and rejected:",
+        new="if self._xds is not None and rejected and self._is_first_frontend:",
         tests=_LISTED,
     ),
     Fault(
         name="xds clients: the address of a member does not lead to the clients of its services",
         file="actors/balancer/xds_clients.py",
-        old="for each in locations if each.address in wanted}",
-        new="for each in locations if each.address == request.about}",
+        old="build_resource_name(each.scope, each.service_name) for each in locations if each.address in wanted",
+        new=(
+            "build_resource_name(each.scope, each.service_name)\n"
+            "                for each in locations\n"
+            "                if each.address == request.about"
+        ),
         tests=_LISTED,
     ),
     Fault(
         name="xds clients: a cluster of an earlier version is asked for them",
         file="operations/queries/xds_clients.py",
-        old="if host.tree is not None and host.tree.xds_address]",
-        new="if host.tree is not None]",
+        old=(
+            "serving = [\n"
+            "        name for name, host in index_hosts_by_name(status).items() if host.tree is not Non"
+            "e and host.tree.xds_address\n"
+            "    ]"
+        ),
+        new="serving = [name for name, host in index_hosts_by_name(status).items() if host.tree is not None]",
         tests=_COMMANDS,
     ),
     Fault(
@@ -69,15 +80,21 @@ FAULTS_OF_XDS_CLIENTS = (
     Fault(
         name="xds bootstrap: a link to a certificate is followed, so a renewed one is not found",
         file="cli/commands/xds_bootstrap.py",
-        old="else absolute(name)",
-        new="else str(Path(name).resolve())",
+        old="return None if name is None else make_absolute(name)",
+        new="return None if name is None else str(Path(name).resolve())",
         tests=_BOOTSTRAP,
     ),
     Fault(
         name="xds bootstrap: members take the place of one that their agent names",
         file="actors/agent/member_processes.py",
-        old="& {*self._environment, *dict(launch.environment), *dict(launch.secrets)}",
-        new="& {*self._environment}",
+        old=(
+            "if {BOOTSTRAP_FILE_VARIABLE, BOOTSTRAP_VARIABLE} & {\n"
+            "            *self._environment,\n"
+            "            *dict(launch.environment),\n"
+            "            *dict(launch.secrets),\n"
+            "        }:"
+        ),
+        new="if {BOOTSTRAP_FILE_VARIABLE, BOOTSTRAP_VARIABLE} & {*self._environment}:",
         tests=("tests/unit/actors/agent/test_bootstrap_of_members.py",),
     ),
 )

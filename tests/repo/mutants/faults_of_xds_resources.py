@@ -11,8 +11,8 @@ FAULTS_OF_XDS_RESOURCES = (
     Fault(
         name="xds resources: clients accept the certificate of any host",
         file="adapters/xds/resources.py",
-        old="        trusted.match_subject_alt_names.add(exact=host_name)\n",
-        new="        trusted.match_typed_subject_alt_names.add(san_type=_DNS).matcher.exact = host_name\n",
+        old="trusted.match_subject_alt_names.add(exact_text=host_name)",
+        new="trusted.match_typed_subject_alt_names.add(san_type=_DNS).matcher.exact_text = host_name",
         tests=_REAL,
     ),
     Fault(
@@ -39,8 +39,8 @@ FAULTS_OF_XDS_RESOURCES = (
     Fault(
         name="xds resources: a failing member on the client's host keeps all calls",
         file="adapters/xds/control_plane.py",
-        old="find_failing(members, calls).union(",
-        new="set().union(",
+        old="overloaded = find_failing_members(members, calls).union(filter(self._traffic.is_full, calls))",
+        new="overloaded = set().union(filter(self._traffic.is_full, calls))",
         tests=_BALANCING,
     ),
 )

@@ -48,7 +48,7 @@ def test__upgrading_from_the_first_release__keeps_the_members(reader: Shell, tmp
     assert reader.run(f"{old} down")[0] == 2, "the first release has no such command"
     type_in(reader, f"{old} cluster -c . --detach")
     before = pids(reader)
-    # The environment of the tests is the new one. tests/repo/packaging/test_from_an_empty_directory.py installs from git.
+    # The environment of the tests is the new one. test_from_an_empty_directory.py installs from git.
     given = {
         "python3 -m venv /opt/quaestor-0.2": "true",
         "/opt/quaestor-0.2/bin/pip install -q git+URL": "true",

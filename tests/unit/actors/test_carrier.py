@@ -9,9 +9,9 @@ import pytest
 from support.simple_tree import SimpleTree, agent
 
 from quaestor_actors.actors.messages.agent import ConfigureAgent
-from quaestor_actors.actors.messages.launcher import Changed
-from quaestor_actors.core.agent.rules import STARTS_PER_PROCESSOR
-from quaestor_actors.core.agent.start_turns import TURN_S
+from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.core.agent.rules import STARTS_PER_CPU
+from quaestor_actors.core.agent.start_slots import MAX_SLOT_HOLD_S
 from quaestor_actors.core.member.state import Health
 
 Start = Callable[..., SimpleTree]
@@ -19,12 +19,12 @@ OTHER = agent("Other", count=1, first_port=6001)
 
 
 def restarts(tree: SimpleTree) -> dict[str, int]:
-    return {each.name: each.restarts for each in tree.status().actors if each.name.startswith("agent")}
+    return {each.name: each.restarts for each in tree.fetch_status().actors if each.name.startswith("agent")}
 
 
 def reported(tree: SimpleTree) -> set[str]:
     """Return the actors whose restarts the launcher has heard of."""
-    changes = [each for message in tree.heard if isinstance(message, Changed) for each in message.actors]
+    changes = [each for message in tree.heard if isinstance(message, TreeChanged) for each in message.actors]
     return {each.name for each in changes if each.restarts}
 
 
@@ -34,7 +34,7 @@ def test__exception_in_one_supervisor__restarts_that_one_alone_and_no_member(sta
     before = tree.pids
     for number in (1, 2):
         # It has no plan, which is a bug of the sender.
-        tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))  # type: ignore[arg-type]
+        tree.send(tree.parse_address("agent/Worker"), ConfigureAgent(plan=None))  # type: ignore[arg-type]
         tree.pass_time(1.0)
         assert restarts(tree) == {"agents": 0, "agent/Worker": number, "agent/Other": 0}
     assert tree.pids == before
@@ -42,7 +42,7 @@ def test__exception_in_one_supervisor__restarts_that_one_alone_and_no_member(sta
     assert set(tree.states.values()) == {"serving"}
     assert sorted(tree.discoverable) == [5001, 5002, 6001]
     assert reported(tree) == {"agent/Worker"}
-    supervisor = next(each for each in tree.status().actors if each.name == "agent/Worker")
+    supervisor = next(each for each in tree.fetch_status().actors if each.name == "agent/Worker")
     assert "'NoneType' object has no attribute" in supervisor.reason
     tree.processes.exit(tree.member("Worker/1"))
     tree.pass_time(5.0)
@@ -82,7 +82,7 @@ def test__start_on_a_busy_machine__gets_the_time_back_that_others_have_taken(sta
 
 
 def test__many_agents_start__their_members_take_turns_but_a_failed_one_is_replaced_at_once(start: Start) -> None:
-    most = STARTS_PER_PROCESSOR * (os.cpu_count() or 1)
+    most = STARTS_PER_CPU * (os.cpu_count() or 1)
     agents = [agent(f"Svc{n}", count=1, first_port=7000 + n, startup_deadline_s=60.0) for n in range(most + 3)]
     tree = start(*agents, first=Health.NOT_SERVING)
     assert len(tree.members) == most
@@ -94,12 +94,12 @@ def test__many_agents_start__their_members_take_turns_but_a_failed_one_is_replac
     tree.settle()
     assert first in tree.members
     tree.processes.exit(tree.member(second), 1)
-    tree.pass_time(TURN_S)
+    tree.pass_time(MAX_SLOT_HOLD_S)
     assert len(tree.members) == len(agents)
 
 
 def test__agent_with_its_own_limit__waits_for_no_other_agent(start: Start) -> None:
-    most = STARTS_PER_PROCESSOR * (os.cpu_count() or 1)
+    most = STARTS_PER_CPU * (os.cpu_count() or 1)
     agents = [agent(f"Svc{n}", count=1, first_port=7000 + n, startup_deadline_s=60.0) for n in range(most)]
     own = agent("Own", count=4, first_port=8000, start_concurrency=4, startup_deadline_s=60.0)
     tree = start(*agents, own, first=Health.NOT_SERVING)

@@ -13,12 +13,12 @@ import pytest
 from support.simple_tree import SimpleTree, agent, cluster
 from testbed.event_rings import events_in
 
-from quaestor_actors.actors.event_ring import MOST_WAITING, EventRing
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.event_ring import MAX_PENDING_EVENTS, EventRing
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.view import ActorView
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import RestartSpec
-from quaestor_actors.daemon.root.events import of_actors
+from quaestor_actors.daemon.root.events import derive_actor_events
 
 Start = Callable[..., SimpleTree]
 Row = tuple[str, str | None, str, str]
@@ -26,7 +26,7 @@ Row = tuple[str, str | None, str, str]
 
 def recorded(tree: SimpleTree, ring: str) -> list[Row]:
     """Return the events of a ring: subject, before, after, reason."""
-    events = events_in(tree.folder / "logs" / f"{ring}.events")
+    events = events_in(tree.directory / "logs" / f"{ring}.events")
     return [(event.subject, event.before, event.after, event.reason) for event in events]
 
 
@@ -45,7 +45,7 @@ def test__killed_member__is_recorded_with_the_reason_and_its_new_process(start: 
         ("Worker/1", "serving", "starting", reason),
         ("Worker/1", "starting", "serving", reason),
     ]
-    last = events_in(tree.folder / "logs" / "Worker.events")[-1]
+    last = events_in(tree.directory / "logs" / "Worker.events")[-1]
     assert (last.pid, last.incarnation, last.restarts) == (tree.pids["Worker/1"], 2, 1)
 
 
@@ -95,7 +95,7 @@ def test__rings_cannot_be_written__members_keep_running_and_it_is_logged_once(
     start: Start, caplog: pytest.LogCaptureFixture
 ) -> None:
     tree = start(agent())
-    shutil.rmtree(tree.folder / "logs")
+    shutil.rmtree(tree.directory / "logs")
     with caplog.at_level(logging.ERROR):
         for _ in range(3):
             tree.processes.exit(tree.member("Worker/1"))
@@ -107,10 +107,10 @@ def test__rings_cannot_be_written__members_keep_running_and_it_is_logged_once(
 
 def test__rings_can_be_written_again__no_event_is_missing(start: Start) -> None:
     tree = start(agent(count=1), seed=2)
-    shutil.rmtree(tree.folder / "logs")
+    shutil.rmtree(tree.directory / "logs")
     tree.processes.exit(tree.member("Worker/1"), code=3)
     tree.pass_time(5.0)
-    (tree.folder / "logs").mkdir()
+    (tree.directory / "logs").mkdir()
     # Without new events, the next round of the supervisor writes the waiting ones.
     tree.pass_time(30.0)
     reason = "nothing can be written in "
@@ -127,28 +127,28 @@ def test__too_many_events_wait__their_number_is_recorded(start: Start, tmp_path:
     owner = SimpleNamespace(
         log=logging.getLogger("test"),
         identity=SimpleNamespace(name="agent/W"),
-        outside=outside,
+        env=outside,
         wake_at=lambda *_: None,
     )
     ring = EventRing(owner, tmp_path / "later" / "W.events")
-    (first, *_) = events_in(tree.folder / "logs" / "Worker.events")
-    for number in range(MOST_WAITING + 7):
+    (first, *_) = events_in(tree.directory / "logs" / "Worker.events")
+    for number in range(MAX_PENDING_EVENTS + 7):
         ring.write([replace(first, at=float(number))])
     (tmp_path / "later").mkdir()
     tree.pass_time(2.0)
     ring.write([])
     loss, oldest, *others = events_in(tmp_path / "later" / "W.events")
-    assert (loss.subject, loss.after, oldest.at, len(others)) == ("agent/W", "events lost", 7.0, MOST_WAITING - 1)
+    assert (loss.subject, loss.after, oldest.at, len(others)) == ("agent/W", "events lost", 7.0, MAX_PENDING_EVENTS - 1)
     assert loss.reason.startswith("7 events before this could not be written")
     ring.write([])
-    assert len(events_in(tmp_path / "later" / "W.events")) == MOST_WAITING + 1
+    assert len(events_in(tmp_path / "later" / "W.events")) == MAX_PENDING_EVENTS + 1
 
 
 def test__status__shows_the_recent_restarts_and_their_limit(start: Start) -> None:
     tree = start(agent(restart=RestartSpec(intensity=Intensity(limit=7, period_s=60.0))))
     tree.processes.exit(tree.member("Worker/1"))
     tree.settle()
-    (shown,) = tree.status().agents
+    (shown,) = tree.fetch_status().agents
     assert (shown.restart_limit, shown.restart_period_s, len(shown.recent_restarts)) == (7, 60.0, 1)
     assert shown.recent_restarts[0] == pytest.approx(tree.shown("Worker/1").since)
 
@@ -162,7 +162,7 @@ def test__member_that_backs_off__shows_its_deadline_and_its_failures(start: Star
     assert (waiting.state, waiting.failures) == ("backing_off", 2)
     assert waiting.deadline is not None
     assert 0 < waiting.deadline - waiting.since < 1
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     assert tree.shown("Worker/1").deadline is None
 
 
@@ -170,7 +170,7 @@ def test__actors__only_failures_and_restarts_are_events() -> None:
     before = ActorView(name="registry", parent="root", state="running", reason="", since=0.0, pid=7, restarts=0)
 
     def events(old: ActorView | None, new: ActorView) -> list[str]:
-        return [event.after for event in of_actors({old.name: old} if old else {}, {new.name: new}, at=1.0)]
+        return [event.after for event in derive_actor_events({old.name: old} if old else {}, {new.name: new}, at=1.0)]
 
     assert events(None, replace(before, state="starting")) == []
     assert events(replace(before, state="starting"), before) == []

@@ -17,10 +17,10 @@ from typing import Protocol
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.actors.outside import Ports, Processes
+from quaestor_actors.actors.environment import PortOperations, ProcessOperations
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
@@ -46,11 +46,12 @@ SCRIPTS = {
 EARLIER_SUPERVISOR = """
 import json, os, pathlib, sys
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 spec = AgentSpec(agent_type="Worker", executable=sys.argv[1])
 log = pathlib.Path(sys.argv[3])
-watched = processes.spawn(launch_spec(spec, 1), member=sys.argv[2], port=1, environment=dict(os.environ), log_path=log)
+launch = build_launch_spec(spec, 1)
+watched = processes.spawn(launch, member=sys.argv[2], port=1, environment=dict(os.environ), log_path=log)
 print(json.dumps([watched.process.pid, watched.process.start_ticks]))
 """
 
@@ -58,8 +59,8 @@ print(json.dumps([watched.process.pid, watched.process.start_ticks]))
 class Machine(Protocol):
     """A machine on which a test starts processes that behave in various ways."""
 
-    processes: Processes
-    ports: Ports
+    processes: ProcessOperations
+    ports: PortOperations
 
     def start(self, what: str, *, tag: str = TAG) -> WatchedProcess:
         """Start a member with one of SCRIPTS, and wait until the script has got so far."""
@@ -87,15 +88,15 @@ class RealMachine:
     """Real processes that run shell scripts."""
 
     def __init__(self, folder: Path) -> None:
-        self.processes: Processes = processes
-        self.ports: Ports = ports
+        self.processes: ProcessOperations = processes
+        self.ports: PortOperations = ports
         self._folder = folder
         self._logs: dict[int, Path] = {}
 
     def start(self, what: str, *, tag: str = TAG) -> WatchedProcess:
         spec, log = AgentSpec(agent_type="Worker", executable=self._script(what)), self._new_log()
         watched = self.processes.spawn(
-            launch_spec(spec, 1), member=tag, port=1, environment=dict(os.environ), log_path=log
+            build_launch_spec(spec, 1), member=tag, port=1, environment=dict(os.environ), log_path=log
         )
         self._has_begun(watched, what, log)
         return watched
@@ -110,7 +111,7 @@ class RealMachine:
         return watched
 
     def ended(self, watched: WatchedProcess) -> WatchedProcess:
-        assert processes.wait(watched, timeout_s=10)
+        assert processes.wait_for_exit(watched, timeout_s=10)
         return watched
 
     def child_of(self, watched: WatchedProcess) -> int:
@@ -120,7 +121,7 @@ class RealMachine:
         wait_until(lambda: not self.lives(pid), what=f"{pid} to end")
 
     def lives(self, pid: int) -> bool:
-        return processes.start_ticks(pid) is not None
+        return processes.read_start_ticks(pid) is not None
 
     @contextmanager
     def stranger(self, *, shares_port: bool = False) -> Iterator[tuple[int, int]]:
@@ -154,14 +155,14 @@ class FakeMachine:
 
     def __init__(self) -> None:
         self.fakes = FakeProcesses()
-        self.processes: Processes = self.fakes
-        self.ports: Ports = self.fakes
+        self.processes: ProcessOperations = self.fakes
+        self.ports: PortOperations = self.fakes
         self._children: dict[int, FakeProcess] = {}
 
     def start(self, what: str, *, tag: str = TAG) -> WatchedProcess:
         spec = AgentSpec(agent_type="Worker", executable="/bin/service")
         watched = self.processes.spawn(
-            launch_spec(spec, 1), member=tag, port=1, environment={}, log_path=Path("unused")
+            build_launch_spec(spec, 1), member=tag, port=1, environment={}, log_path=Path("unused")
         )
         process = self.fakes.process(watched.process.pid)
         if what.endswith("child"):
@@ -229,7 +230,7 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Machine]
 )
 def test__end__has_the_exit_code_or_the_signal(machine: Machine, what: str, reason: str, is_normal: bool) -> None:  # noqa: FBT001 - a parameter of the table
     ending = machine.processes.reap(machine.ended(machine.start(what)))
-    assert (ending.reason, ending.normal) == (reason, is_normal)
+    assert (ending.reason, ending.is_normal) == (reason, is_normal)
 
 
 @pytest.mark.parametrize(
@@ -315,7 +316,7 @@ def test__reap__ends_what_is_left_of_the_group(machine: Machine) -> None:
     watched = machine.ended(machine.start("leaves a child"))
     child = machine.child_of(watched)
     assert machine.lives(child)
-    assert machine.processes.reap(watched).normal
+    assert machine.processes.reap(watched).is_normal
     machine.ends(child)
 
 
@@ -331,7 +332,7 @@ def test__adopted__its_end_is_never_normal_and_its_group_is_ended(machine: Machi
     child = machine.child_of(watched)
     machine.processes.kill(watched)
     ending = machine.processes.reap(machine.ended(watched))
-    assert (ending.reason, ending.normal) == (
+    assert (ending.reason, ending.is_normal) == (
         "ended; exit status unknown, as an earlier supervisor had started it",
         False,
     )
@@ -367,7 +368,7 @@ def test__watch_pid__names_the_process(machine: Machine) -> None:
 def test__signal__to_a_group_that_has_ended__does_nothing(machine: Machine) -> None:
     watched = machine.ended(machine.start("exits with 0"))
     machine.processes.signal_group(watched, signal.SIGTERM)
-    assert machine.processes.reap(watched).normal
+    assert machine.processes.reap(watched).is_normal
 
 
 def test__find_tagged__finds_live_leaders_by_the_beginning(machine: Machine) -> None:
@@ -425,7 +426,9 @@ def test__memory__of_live_processes_only(machine: Machine) -> None:
 def test__member_without_an_executable__is_an_error(machine: Machine) -> None:
     spec = AgentSpec(agent_type="Worker")
     with pytest.raises(SpawnError, match="no executable; set executablePath of agent Worker"):
-        machine.processes.spawn(launch_spec(spec, 1), member=TAG, port=1, environment={}, log_path=Path("/dev/null"))
+        machine.processes.spawn(
+            build_launch_spec(spec, 1), member=TAG, port=1, environment={}, log_path=Path("/dev/null")
+        )
 
 
 def test__port__is_taken_by_the_process_that_listens(machine: Machine) -> None:
@@ -433,10 +436,10 @@ def test__port__is_taken_by_the_process_that_listens(machine: Machine) -> None:
         assert machine.ports.is_taken("localhost", port)
         holder = machine.ports.holder_of(port)
         assert holder.pid == pid
-        assert holder.text.startswith(f"pid {pid} (")
+        assert holder.description.startswith(f"pid {pid} (")
     assert not machine.ports.is_taken("localhost", port)
     nobody = machine.ports.holder_of(port)
-    assert (nobody.pid, nobody.text) == (None, "a process of another user")
+    assert (nobody.pid, nobody.description) == (None, "a process of another user")
 
 
 @pytest.mark.parametrize("shares_port", [True, False])

@@ -10,10 +10,10 @@ from typing import Any
 from support.simple_tree import SimpleTree
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.adapters.alerts.outcome import Outcome
-from quaestor_actors.adapters.alerts.sending import Sending
-from quaestor_actors.adapters.records.alert_file import NAME
-from quaestor_actors.core.alerts.message import Message
+from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
+from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
+from quaestor_actors.adapters.records.alert_file import ALERT_FILE_NAME
+from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.spec import ReceiverSpec
 
 
@@ -21,20 +21,20 @@ class People:
     """Everybody who hears of incidents of a cluster."""
 
     def __init__(self, tree: SimpleTree) -> None:
-        self.messages: list[Message] = []
+        self.messages: list[AlertMessage] = []
         self.problem = ""
         """Why no message arrives; empty: all do."""
         self.is_written: list[bool] = []
         """Whether each message was on disk before it was sent."""
         self._tree = tree
-        outside: Any = TreeActor.outside
-        outside.substitutes[Sending] = lambda _receiver, message: self.begin(message)
+        outside: Any = TreeActor.env
+        outside.substitutes[DeliveryAttempt] = lambda _receiver, message: self.begin(message)
 
-    def begin(self, message: Message) -> _Arriving:
+    def begin(self, message: AlertMessage) -> _Arriving:
         """Begin to send a message."""
         return _Arriving(self, message)
 
-    def refuse(self, _message: Message) -> _Arriving:
+    def refuse(self, _message: AlertMessage) -> _Arriving:
         """Start no process."""
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
@@ -45,19 +45,19 @@ class People:
 
 
 class _Arriving:
-    def __init__(self, people: People, message: Message) -> None:
+    def __init__(self, people: People, message: AlertMessage) -> None:
         self._people, self._message = people, message
-        notes = people._tree.folder / "logs" / NAME
+        notes = people._tree.directory / "logs" / ALERT_FILE_NAME
         people.is_written.append(notes.exists() and json.dumps(message.summary) in notes.read_text())
         ended = people._tree.world._new_mailbox()
         ended.post("ended")
         self.pidfd = ended.fd
 
-    def end(self) -> Outcome:
+    def end(self) -> DeliveryOutcome:
         """Let the message arrive."""
         if not self._people.problem:
             self._people.messages.append(self._message)
-        return Outcome(problem=self._people.problem)
+        return DeliveryOutcome(problem=self._people.problem)
 
 
 def receiver(**changes: Any) -> ReceiverSpec:

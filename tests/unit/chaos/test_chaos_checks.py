@@ -8,11 +8,18 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.actors.messages.view import ActorView, AgentView, MemberView, RegistryView, TreeView
-from quaestor_actors.chaos.checks import DEAD_S, SILENCE_S, ClientAnswer, Staleness, duplicates, why_unhealthy
-from quaestor_actors.chaos.plan import Target
-from quaestor_actors.chaos.processes import ProcessSnapshot, SeenProcess
-from quaestor_actors.chaos.report import RunVerdict, aligned
-from quaestor_actors.chaos.sampling import DESCRIPTORS, ENOUGH, UsageSample, trend
+from quaestor_actors.chaos.checks import (
+    BALANCER_CHECK_DELAY_S,
+    MAX_STALE_ANSWER_S,
+    ClientAnswer,
+    StaleAnswerChecker,
+    describe_duplicate_members,
+    explain_unhealthy_cluster,
+)
+from quaestor_actors.chaos.plan import FaultTarget
+from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
+from quaestor_actors.chaos.report import RunVerdict, align_columns
+from quaestor_actors.chaos.sampling import MAX_DESCRIPTOR_GROWTH, MIN_SAMPLES, UsageSample, compute_trend
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 PORT = 5161
@@ -22,23 +29,23 @@ SPEC = ClusterSpec(
     agents=(AgentSpec(agent_type="Worker", executable="/w", ports=(PORT,), service_names=("Worker",)),),
     balancer=BalancerSpec(),
 )
-WORKER = SeenProcess(pid=10, start_ticks=1, parent=1, role=Target.MEMBER, name="Worker/1", port=PORT)
+WORKER = ObservedProcess(pid=10, start_ticks=1, parent_pid=1, role=FaultTarget.MEMBER, name="Worker/1", port=PORT)
 HUNG = replace(WORKER, is_stopped=True)
 OTHERS = tuple(
-    SeenProcess(pid=pid, start_ticks=1, parent=1, role=role, name=name)
+    ObservedProcess(pid=pid, start_ticks=1, parent_pid=1, role=role, name=name)
     for pid, (role, name) in enumerate(
         [
-            (Target.LAUNCHER, "launcher"),
-            (Target.ACTOR_SYSTEM, "actor system"),
-            (Target.ROOT, "root"),
-            (Target.AGENT, "agents"),
+            (FaultTarget.LAUNCHER, "launcher"),
+            (FaultTarget.ACTOR_SYSTEM, "actor system"),
+            (FaultTarget.ROOT, "root"),
+            (FaultTarget.AGENT, "agents"),
         ],
         start=1,
     )
 )
 
 
-def seen(at: float, *processes: SeenProcess) -> ProcessSnapshot:
+def seen(at: float, *processes: ObservedProcess) -> ProcessSnapshot:
     return ProcessSnapshot(at=at, processes=processes)
 
 
@@ -47,8 +54,8 @@ def answer(asked_at: float, *ports: int) -> ClientAnswer:
 
 
 def judged(*story: ProcessSnapshot | ClientAnswer, judged_since: float = -math.inf) -> list[str]:
-    staleness = Staleness(response_timeout_s=TIMEOUT_S)
-    staleness.judged_since = judged_since
+    staleness = StaleAnswerChecker(response_timeout_s=TIMEOUT_S)
+    staleness.checks_valid_since = judged_since
     wrong: list[str] = []
     for each in story:
         match each:
@@ -99,11 +106,11 @@ def test__answer__names_a_live_member__is_valid() -> None:
 
 
 def test__answer__names_a_dead_member_within_the_limit__is_valid() -> None:
-    assert judged(seen(0, WORKER), seen(1), answer(1 + DEAD_S, PORT), seen(9)) == []
+    assert judged(seen(0, WORKER), seen(1), answer(1 + MAX_STALE_ANSWER_S, PORT), seen(9)) == []
 
 
 def test__answer__names_a_dead_member_later__is_a_violation() -> None:
-    (wrong,) = judged(seen(0, WORKER), seen(1), answer(1.1 + DEAD_S, PORT), seen(9))
+    (wrong,) = judged(seen(0, WORKER), seen(1), answer(1.1 + MAX_STALE_ANSWER_S, PORT), seen(9))
     assert f"names port {PORT}, which had been dead for 2.1 s" in wrong
 
 
@@ -112,13 +119,16 @@ def test__answer__dead_member_is_back_in_the_next_snapshot__is_valid() -> None:
 
 
 def test__answer__names_a_hung_member__is_a_violation_after_the_balancers_timeout() -> None:
-    known_s = DEAD_S + SILENCE_S + TIMEOUT_S
+    known_s = MAX_STALE_ANSWER_S + BALANCER_CHECK_DELAY_S + TIMEOUT_S
     assert judged(seen(0, WORKER), seen(1, HUNG), answer(1 + known_s, PORT), seen(99, HUNG)) == []
     assert judged(seen(0, WORKER), seen(1, HUNG), answer(1.1 + known_s, PORT), seen(99, HUNG)) != []
 
 
 def test__answer__names_a_port_without_a_process_for_long__is_a_violation() -> None:
-    assert judged(seen(0, WORKER), answer(1, 9), seen(1.5, WORKER), answer(1.1 + DEAD_S, 9), seen(9, WORKER)) != []
+    assert (
+        judged(seen(0, WORKER), answer(1, 9), seen(1.5, WORKER), answer(1.1 + MAX_STALE_ANSWER_S, 9), seen(9, WORKER))
+        != []
+    )
 
 
 def test__answer__after_a_fault_in_the_balancer__age_counts_from_its_end() -> None:
@@ -128,23 +138,27 @@ def test__answer__after_a_fault_in_the_balancer__age_counts_from_its_end() -> No
 
 
 def test__supervisor_that_waited_for_the_system__is_found_in_a_process_of_its_own() -> None:
-    alone = SeenProcess(pid=5, start_ticks=1, parent=1, role=Target.AGENT, name="agents/Worker")
+    alone = ObservedProcess(pid=5, start_ticks=1, parent_pid=1, role=FaultTarget.AGENT, name="agents/Worker")
     snapshot = seen(0, *OTHERS, alone)
-    assert snapshot.of_actor("agent/Worker") == alone
-    assert snapshot.of_actor("agent/Other") == snapshot.of_actor("registry") == snapshot.by_name("agents")
-    assert snapshot.of_actor("balancer") is None
+    assert snapshot.find_actor_process("agent/Worker") == alone
+    assert (
+        snapshot.find_actor_process("agent/Other")
+        == snapshot.find_actor_process("registry")
+        == snapshot.find_by_name("agents")
+    )
+    assert snapshot.find_actor_process("balancer") is None
 
 
 def test__two_processes_of_a_member__in_two_snapshots__are_a_violation() -> None:
     both = (WORKER, replace(WORKER, pid=11))
-    assert duplicates(seen(0, *both), seen(1, *both)) == ["Worker/1 has 2 live processes: pids 10, 11"]
+    assert describe_duplicate_members(seen(0, *both), seen(1, *both)) == ["Worker/1 has 2 live processes: pids 10, 11"]
     # In one snapshot, one process may be ending and its successor beginning.
-    assert duplicates(seen(0, *both), seen(1, WORKER)) == []
-    assert duplicates(seen(0, *both), seen(1, WORKER, replace(WORKER, pid=12))) == []
+    assert describe_duplicate_members(seen(0, *both), seen(1, WORKER)) == []
+    assert describe_duplicate_members(seen(0, *both), seen(1, WORKER, replace(WORKER, pid=12))) == []
 
 
 def test__healthy_cluster__has_no_problem() -> None:
-    assert why_unhealthy(SPEC, tree(), seen(0, WORKER, *OTHERS), {"Worker": frozenset({PORT})}) is None
+    assert explain_unhealthy_cluster(SPEC, tree(), seen(0, WORKER, *OTHERS), {"Worker": frozenset({PORT})}) is None
 
 
 @pytest.mark.parametrize(
@@ -163,23 +177,25 @@ def test__healthy_cluster__has_no_problem() -> None:
     ],
 )
 def test__unhealthy_cluster__names_the_problem(
-    shown: TreeView | None, there: tuple[SeenProcess, ...], told: set[int], why: str
+    shown: TreeView | None, there: tuple[ObservedProcess, ...], told: set[int], why: str
 ) -> None:
-    assert why in (why_unhealthy(SPEC, shown, seen(0, *there), {"Worker": frozenset(told)}) or "")
+    assert why in (explain_unhealthy_cluster(SPEC, shown, seen(0, *there), {"Worker": frozenset(told)}) or "")
 
 
 def test__growth__of_descriptors__is_reported() -> None:
     def series(last: int) -> list[UsageSample]:
-        return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(ENOUGH)]
+        return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(MIN_SAMPLES)]
 
-    assert trend("root", series(10 + DESCRIPTORS)).growth is None
-    assert "root has 19 descriptors, after at most 10" in (trend("root", series(11 + DESCRIPTORS)).growth or "")
-    assert trend("root", series(99)[1:]).growth is None
+    assert compute_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
+    assert "root has 19 descriptors, after at most 10" in (
+        compute_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
+    )
+    assert compute_trend("root", series(99)[1:]).growth is None
 
 
 def test__growth__of_memory__is_reported() -> None:
-    samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(ENOUGH)]
-    assert "MB at the beginning" in (trend("root", samples).growth or "")
+    samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(MIN_SAMPLES)]
+    assert "MB at the beginning" in (compute_trend("root", samples).growth or "")
 
 
 def test__verdict__broken__has_the_command_that_repeats_the_run() -> None:
@@ -195,9 +211,9 @@ def test__verdict__broken__has_the_command_that_repeats_the_run() -> None:
         interrupted=False,
         evidence=None,
     )
-    assert not verdict.held
-    assert "BROKEN\n  Worker/1 has 2 live processes\nrepeat it with: quaestor chaos --seed 5" in verdict.text()
+    assert not verdict.has_passed
+    assert "BROKEN\n  Worker/1 has 2 live processes\nrepeat it with: quaestor chaos --seed 5" in verdict.to_text()
 
 
 def test__aligned__pads_all_but_the_last() -> None:
-    assert aligned(("A", "B"), [("long", "x"), ("s", "longer")]) == ["A     B", "long  x", "s     longer"]
+    assert align_columns(("A", "B"), [("long", "x"), ("s", "longer")]) == ["A     B", "long  x", "s     longer"]

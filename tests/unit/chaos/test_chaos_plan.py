@@ -7,35 +7,35 @@ import subprocess
 import sys
 from itertools import islice
 
-from quaestor_actors.chaos.plan import ConfigVariant, Fault, Target, step, steps
+from quaestor_actors.chaos.plan import ConfigVariant, Fault, FaultTarget, generate_steps, plan_step
 
 PLANNED = 300
 
 
 def test__plan__same_seed_in_another_process__same_plan() -> None:
-    code = f"from quaestor_actors.chaos.plan import step\nfor n in range(1, {PLANNED}): print(step(7, n))"
+    code = f"from quaestor_actors.chaos.plan import plan_step\nfor n in range(1, {PLANNED}): print(plan_step(7, n))"
     environment = {**os.environ, "PYTHONHASHSEED": "12345"}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines() == [str(step(7, number)) for number in range(1, PLANNED)]
+    assert done.stdout.splitlines() == [str(plan_step(7, number)) for number in range(1, PLANNED)]
 
 
 def test__plan__other_seed__other_plan() -> None:
-    assert list(islice(steps(1), PLANNED)) != list(islice(steps(2), PLANNED))
+    assert list(islice(generate_steps(1), PLANNED)) != list(islice(generate_steps(2), PLANNED))
 
 
 def test__plan__from_a_later_step__has_the_same_steps() -> None:
-    assert list(islice(steps(3, first=11), 10)) == list(islice(steps(3), 20))[10:]
+    assert list(islice(generate_steps(3, first=11), 10)) == list(islice(generate_steps(3), 20))[10:]
 
 
 def test__plan__long_enough__has_every_fault_for_every_target() -> None:
-    actions = [action for each in islice(steps(1), PLANNED) for action in each.actions]
+    actions = [action for each in islice(generate_steps(1), PLANNED) for action in each.planned_faults]
     assert {action.fault for action in actions} == set(Fault)
-    assert {action.role for action in actions if action.fault is Fault.KILL} == set(Target)
+    assert {action.role for action in actions if action.fault is Fault.KILL} == set(FaultTarget)
     assert {action.variant for action in actions if action.fault is Fault.CONFIG} == set(ConfigVariant)
-    assert any(len(each.actions) > 1 for each in islice(steps(1), PLANNED))
+    assert any(len(each.planned_faults) > 1 for each in islice(generate_steps(1), PLANNED))
 
 
 def test__plan__with_chosen_faults__has_no_others() -> None:
     chosen = (Fault.HANG, Fault.GARBAGE)
-    actions = [action for each in islice(steps(1, chosen), PLANNED) for action in each.actions]
+    actions = [action for each in islice(generate_steps(1, chosen), PLANNED) for action in each.planned_faults]
     assert {action.fault for action in actions} == set(chosen)

@@ -8,10 +8,10 @@ from typing import Any
 from support.listings import NOW
 
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.operations.views.explain_group import ExplainedGroup, group_listing
-from quaestor_actors.operations.views.listing import ShownList
-from quaestor_actors.operations.views.peers import groups_of, peers_listing
-from quaestor_actors.operations.views.peers_etcd import stores_of
+from quaestor_actors.operations.views.explain_group import GroupExplanation, build_group_listing
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.peers import build_peers_listing, parse_groups
+from quaestor_actors.operations.views.peers_etcd import parse_stores
 
 
 def peer(identifier: str, role: str, **changes: Any) -> dict[str, Any]:
@@ -62,7 +62,7 @@ SHOP = group(
     peer("Worker/2@a2", "leads", machine="a2", port=8080, metadata={"http": "\x1b[2J"}, is_here=False),
     peer("spare", "standby", pid=4123),
     leader="Worker/2@a2",
-    why="server_a: its process has ended (pid 4121)",
+    leader_change_reason="server_a: its process has ended (pid 4121)",
 )
 
 TROUBLED = shown(
@@ -73,7 +73,7 @@ TROUBLED = shown(
         group("jobs", peer("j1", "follows"), leader="etcdctl"),
         etcd="the peers daemon's own",
         lease_left_s=None,
-        trouble="no connection: Connection refused",
+        last_error="no connection: Connection refused",
     ),
 )
 """Groups of every kind, and an etcd that does not answer."""
@@ -93,9 +93,9 @@ ON_HOSTS = shown(
     store(
         etcd="the peers daemon's own at 10.0.0.1:7171",
         lease_left_s=None,
-        trouble="the first start needs all hosts at once, and 10.0.0.4:7171 does not answer",
+        last_error="the first start needs all hosts at once, and 10.0.0.4:7171 does not answer",
         hosts=[host(1, "waits"), host(4, None)],
-        waiting=[{"group": "jobs", "identifier": "j1", "pid": 4124}],
+        waiting_members=[{"group": "jobs", "identifier": "j1", "pid": 4124}],
     ),
 )
 """Etcds that hosts keep together: one has lost a host, and the other one has yet to start."""
@@ -121,19 +121,19 @@ EVENTS = (
 )
 
 
-def explained(name: str, *, member: str | None = None, answer: dict[str, Any] = TROUBLED) -> ExplainedGroup:
+def explained(name: str, *, member: str | None = None, answer: dict[str, Any] = TROUBLED) -> GroupExplanation:
     """Return everything known about a group or a member."""
-    found = next(each for each in groups_of(answer) if each.group == name)
+    found = next(each for each in parse_groups(answer) if each.group == name)
     one = next((each for each in found.peers if each.identifier == member), None)
-    return ExplainedGroup(group=found, peer=one, events=EVENTS, now=NOW)
+    return GroupExplanation(group=found, peer=one, events=EVENTS, now=NOW)
 
 
-def peers_listings() -> dict[str, ShownList[Any]]:
+def peers_listings() -> dict[str, OutputListing[Any]]:
     """Return one list of each kind, by name."""
     return {
-        "peers": peers_listing(groups_of(TROUBLED), stores_of(TROUBLED), now=NOW),
-        "peers-of-hosts": peers_listing(groups_of(ON_HOSTS), stores_of(ON_HOSTS), now=NOW),
-        "explain-group-of-hosts": group_listing(explained("shop", answer=ON_HOSTS), zone=UTC),
-        "explain-group": group_listing(explained("shop"), zone=UTC),
-        "explain-peer": group_listing(explained("shop", member="Worker/2@a2"), zone=UTC),
+        "peers": build_peers_listing(parse_groups(TROUBLED), parse_stores(TROUBLED), now=NOW),
+        "peers-of-hosts": build_peers_listing(parse_groups(ON_HOSTS), parse_stores(ON_HOSTS), now=NOW),
+        "explain-group-of-hosts": build_group_listing(explained("shop", answer=ON_HOSTS), zone=UTC),
+        "explain-group": build_group_listing(explained("shop"), zone=UTC),
+        "explain-peer": build_group_listing(explained("shop", member="Worker/2@a2"), zone=UTC),
     }

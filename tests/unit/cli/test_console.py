@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import ActorView, AgentView, LocationView, MemberView, RegistryView
 from quaestor_actors.cli.launcher import Narrator
-from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
-from quaestor_actors.daemon.launcher.console import LogFormat, News, console_of
+from quaestor_actors.daemon.launcher.console import ConsoleLine, LogFormat, create_console
 
 SPEC = ClusterSpec(name="demo", agents=(AgentSpec(agent_type="Worker", executable="/bin/worker"),))
 MEMBER = MemberView(
@@ -32,15 +32,15 @@ MEMBER = MemberView(
 )
 
 
-def told(change: Changed) -> list[dict[str, Any]]:
+def told(change: TreeChanged) -> list[dict[str, Any]]:
     """Return the JSON lines for a change."""
     stream = io.StringIO()
-    Narrator(SPEC, console_of(LogFormat.JSON, stream)).changed(change)
+    Narrator(SPEC, create_console(LogFormat.JSON, stream)).changed(change)
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
 def test__member__has_its_fields_beside_the_message() -> None:
-    (line,) = told(Changed(members=(MEMBER,)))
+    (line,) = told(TreeChanged(members=(MEMBER,)))
     assert line.pop("time")[-5:-4] == "."
     assert line == {
         "level": "warning",
@@ -59,7 +59,7 @@ def test__member__has_its_fields_beside_the_message() -> None:
 
 
 def test__time__is_rfc_3339_in_utc() -> None:
-    (line,) = told(Changed(said=("hello",)))
+    (line,) = told(TreeChanged(announcements=("hello",)))
     assert pytest.approx(len("2026-11-21T20:38:22.512Z")) == len(line["time"])
     assert (line["time"][10], line["time"][-1]) == ("T", "Z")
 
@@ -68,22 +68,22 @@ def test__time__is_rfc_3339_in_utc() -> None:
     ("change", "kind", "level"),
     [
         (
-            Changed(agents=(AgentView(agent="Worker", phase="gave_up", reason="too often", waits_for=()),)),
+            TreeChanged(agents=(AgentView(agent="Worker", phase="gave_up", reason="too often", waits_for=()),)),
             "agent",
             "error",
         ),
         (
-            Changed(agents=(AgentView(agent="Worker", phase="waiting", reason="", waits_for=("Store",)),)),
+            TreeChanged(agents=(AgentView(agent="Worker", phase="waiting", reason="", waits_for=("Store",)),)),
             "agent",
             "info",
         ),
         (
-            Changed(locations=(LocationView(service="W", address="a:1", state="withheld", detail="gone"),)),
+            TreeChanged(locations=(LocationView(service="W", address="a:1", state="withheld", detail="gone"),)),
             "location",
             "warning",
         ),
         (
-            Changed(
+            TreeChanged(
                 actors=(
                     ActorView(
                         name="registry", parent="root", state="running", reason="killed", since=0.0, pid=7, restarts=1
@@ -94,7 +94,7 @@ def test__time__is_rfc_3339_in_utc() -> None:
             "info",
         ),
         (
-            Changed(
+            TreeChanged(
                 registry=RegistryView(
                     store="etcd at a:1", state="degraded", since=0.0, reason="away", locations=1, registered=1
                 )
@@ -102,27 +102,27 @@ def test__time__is_rfc_3339_in_utc() -> None:
             "registry",
             "warning",
         ),
-        (Changed(said=("the port is taken",)), "cluster", "info"),
+        (TreeChanged(announcements=("the port is taken",)), "cluster", "info"),
     ],
 )
-def test__every_kind_of_change__is_one_json_object(change: Changed, kind: str, level: str) -> None:
+def test__every_kind_of_change__is_one_json_object(change: TreeChanged, kind: str, level: str) -> None:
     (line,) = told(change)
     assert (line["kind"], line["level"], line["cluster"]) == (kind, level, "demo")
 
 
 def test__plan__prints_a_line_for_each_action() -> None:
     stream = io.StringIO()
-    action = Action(subject="Worker/1", verb="replace", detail="umask: not set -> 027")
-    Narrator(SPEC, console_of(LogFormat.JSON, stream)).reloaded(SPEC, Plan(actions=(action,)))
+    action = PlanAction(subject="Worker/1", verb="replace", detail="umask: not set -> 027")
+    Narrator(SPEC, create_console(LogFormat.JSON, stream)).reloaded(SPEC, ChangePlan(actions=(action,)))
     line = json.loads(stream.getvalue())
     assert (line["kind"], line["action"], line["subject"]) == ("configuration", "replace", "Worker/1")
 
 
 def test__console__prints_lines_with_the_time() -> None:
     stream = io.StringIO()
-    say = console_of(LogFormat.CONSOLE, stream)
-    say(News(text="before there is a cluster"))
-    say(News(who="Worker/1", state="backing_off", text="exited", level=logging.ERROR, facts={"pid": 1}))
+    say = create_console(LogFormat.CONSOLE, stream)
+    say(ConsoleLine(text="before there is a cluster"))
+    say(ConsoleLine(subject="Worker/1", state="backing_off", text="exited", level=logging.ERROR, facts={"pid": 1}))
     first, second = stream.getvalue().splitlines()
     assert first == "before there is a cluster"
     assert second.partition(" ")[2] == "Worker/1     backing off  exited"
@@ -140,14 +140,14 @@ class Closed(io.StringIO):
 
 @pytest.mark.parametrize("log_format", list(LogFormat))
 def test__closed_stream__is_ignored(log_format: LogFormat) -> None:
-    console_of(log_format, Closed())(News(who="x", text="y"))
+    create_console(log_format, Closed())(ConsoleLine(subject="x", text="y"))
 
 
 def test__logs_warnings_and_uncaught_exceptions__are_json_too() -> None:
     program = (
         "import logging, sys, warnings\n"
-        "from quaestor_actors.daemon.launcher.console import take_over_stderr\n"
-        "take_over_stderr(sys.stderr)\n"
+        "from quaestor_actors.daemon.launcher.console import log_errors_as_json\n"
+        "log_errors_as_json(sys.stderr)\n"
         "logging.getLogger('x').warning('told %s', 1)\n"
         "warnings.warn('old')\n"
         "try:\n    1 / 0\n"
@@ -171,14 +171,14 @@ def test__logs_warnings_and_uncaught_exceptions__are_json_too() -> None:
 
 CRASHING_READER = """
 import os, signal, sys
-from quaestor_actors.operations.queries.configuration import Reader
-from quaestor_actors.daemon.launcher.console import take_over_stderr
+from quaestor_actors.operations.queries.configuration import ConfigurationReader
+from quaestor_actors.daemon.launcher.console import log_errors_as_json
 
 def read(_directory):
     {crash}
 
-take_over_stderr(sys.stderr)
-Reader(read, None).result()
+log_errors_as_json(sys.stderr)
+ConfigurationReader(read, None).result()
 """
 
 

@@ -12,9 +12,9 @@ import pytest
 from testbed.cluster import ROOT
 from testbed.command_line import quaestor
 
-from quaestor_actors.cli.other_words import ANSWERS, hint
-from quaestor_actors.cli.verbs import ALIASES, COMMANDS, MARK
-from quaestor_actors.cli.verbs import quaestor as root
+from quaestor_actors.cli.dispatch import ALIASES, COMMANDS, EXAMPLE_PREFIX
+from quaestor_actors.cli.dispatch import quaestor as root
+from quaestor_actors.cli.suggestions import WORDS_BY_HINT, suggest_command
 
 
 def verbs() -> Iterator[tuple[str, ...]]:
@@ -47,10 +47,10 @@ def test__help__ends_with_a_valid_example(verb: tuple[str, ...]) -> None:
     answer = quaestor(*verb, "--help")
     assert (answer.code, answer.err) == (0, "")
     last = answer.out.rstrip().splitlines()[-1].strip()
-    assert answer.out.count(MARK) == 1
-    assert last.startswith(f"{MARK}quaestor {' '.join(verb)}")
+    assert answer.out.count(EXAMPLE_PREFIX) == 1
+    assert last.startswith(f"{EXAMPLE_PREFIX}quaestor {' '.join(verb)}")
     # The shell handles a redirection.
-    parse(shlex.split(last.removeprefix(f"{MARK}quaestor ").partition(" > ")[0]))
+    parse(shlex.split(last.removeprefix(f"{EXAMPLE_PREFIX}quaestor ").partition(" > ")[0]))
 
 
 def test__documentation__shows_valid_commands() -> None:
@@ -133,7 +133,7 @@ def test__word_without_a_command__is_answered_and_not_only_similar(tool: str) ->
 
 
 def test__answers_for_other_tools__name_valid_commands() -> None:
-    named = {line for answer in ANSWERS for line in re.findall(r"`quaestor ([^`]+)`", answer)}
+    named = {line for answer in WORDS_BY_HINT for line in re.findall(r"`quaestor ([^`]+)`", answer)}
     assert len(named) > 20
     for line in named - {"help COMMAND", "help"}:
         parse(shlex.split(line.replace(" N", " 3").replace("HOST:PORT", "localhost:1")))
@@ -144,7 +144,7 @@ def test__mistyped_verb__never_leads_to_another_one_that_acts() -> None:
     acting = {"apply", "chaos", "cluster", "down", "drain", "load-balancer", "restart", "scale", "start", "stop"}
     for verb in verbs:
         for typed in _mistyped(verb) - verbs:
-            named = set(re.findall(r"quaestor ([\w-]+)", hint(typed, verbs)))
+            named = set(re.findall(r"quaestor ([\w-]+)", suggest_command(typed, verbs)))
             assert verb in named or not named & acting, typed
 
 

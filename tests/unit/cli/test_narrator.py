@@ -9,11 +9,11 @@ from dataclasses import replace
 import pytest
 from support.listings import member
 
-from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import AgentView, MemberView, RegistryView
 from quaestor_actors.cli.launcher import Narrator
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.console import LinesForPeople
+from quaestor_actors.daemon.launcher.console import TextConsole
 
 FOLLOWING = RegistryView(
     store="etcd at 10.0.0.7:2379", state="following", since=0.0, reason="", locations=4, registered=2
@@ -23,9 +23,9 @@ FOLLOWING = RegistryView(
 def printed(*views: RegistryView) -> list[str]:
     """Return the printed lines, without the times."""
     stream = io.StringIO()
-    narrator = Narrator(ClusterSpec(name="demo"), LinesForPeople(stream))
+    narrator = Narrator(ClusterSpec(name="demo"), TextConsole(stream))
     for view in views:
-        narrator.changed(Changed(registry=view))
+        narrator.changed(TreeChanged(registry=view))
     return [line.partition(" ")[2] for line in stream.getvalue().splitlines()]
 
 
@@ -69,8 +69,8 @@ AGENT = AgentView(agent="Worker", phase="stopping", reason="", waits_for=())
 
 
 def stopping(stream: io.StringIO, *members: MemberView) -> str:
-    narrator = Narrator(ClusterSpec(name="demo"), LinesForPeople(stream))
-    narrator.changed(Changed(members=members, agents=(AGENT,)))
+    narrator = Narrator(ClusterSpec(name="demo"), TextConsole(stream))
+    narrator.changed(TreeChanged(members=members, agents=(AGENT,)))
     before = len(stream.getvalue())
     narrator.waiting(40.2)
     narrator.say("stopped")

@@ -29,7 +29,7 @@ def main() -> None:
             registered = [registration(port, incarnation=incarnation) for port, incarnation in request]
             running.register(*registered)
             running.expect_offered(*registered)
-        _say(running.balancer.status().requests_answered)
+        _say(running.balancer.build_status().requests_answered)
     running.close()
 
 

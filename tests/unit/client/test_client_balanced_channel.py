@@ -136,12 +136,12 @@ def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_f
     def are_closed() -> bool:
         # Streams report their end on gRPC's own thread, and the next call closes unused connections.
         unary(b"a", timeout=DEADLINE_S)
-        return not any(one.calls for one in connections_of(channel)._retired)
+        return not any(one.calls for one in connections_of(channel)._retired_channels)
 
     refusing.refuses = False
     wait_until(are_closed, DEADLINE_S, "refused calls to end")
     unary(b"a", timeout=DEADLINE_S)
-    assert connections_of(channel)._retired == []
+    assert connections_of(channel)._retired_channels == []
 
 
 def test__every_worker_refuses__tries_are_limited(make_field: Any, open_channel: Open) -> None:

@@ -9,15 +9,15 @@ from collections import Counter
 import pytest
 
 from quaestor_actors.client import host_calls, service_watch
-from quaestor_actors.client.choice import Choice
-from quaestor_actors.client.host_calls import HostCalls
-from quaestor_actors.client.routing import Pace
+from quaestor_actors.client.choice import MemberPicker
+from quaestor_actors.client.host_calls import HostCallTable
+from quaestor_actors.client.routing import UsualDuration
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse
 
 
 @pytest.fixture(autouse=True)
 def directory(tmp_path, monkeypatch):
-    monkeypatch.setattr(host_calls, "DIRECTORY", tmp_path)
+    monkeypatch.setattr(host_calls, "SHARED_MEMORY_DIRECTORY", tmp_path)
     return tmp_path / f"quaestor-calls-{os.geteuid()}"
 
 
@@ -28,9 +28,9 @@ def answer(*members, **settings):
 
 
 def choice_of(*members, **settings):
-    choice = Choice("Worker", HostCalls("test"))
+    choice = MemberPicker("Worker", HostCallTable("test"))
     choice._random.seed(1)
-    choice.take_answer(answer(*members, **settings), {"near"}, 0.0)
+    choice.apply_balancer_answer(answer(*members, **settings), {"near"}, 0.0)
     return choice
 
 
@@ -62,11 +62,11 @@ def test__load_that_a_server_reports__counts_in_large_steps():
 
 def test__member_that_is_clearly_slower__gets_calls_only_under_load_and_is_tried_again():
     choice = choice_of({}, {})
-    slow, _ = sorted(choice.listed, key=lambda member: member.location.port)
-    slow.note_speed(math.log(10))
+    slow, _ = sorted(choice.listed_members, key=lambda member: member.location.port)
+    slow.record_speed(math.log(10))
     assert slow.slowness == 1, "one call is chance"
     for _ in range(3):
-        slow.note_speed(math.log(10))
+        slow.record_speed(math.log(10))
     assert [start(choice).location.port for _ in range(12)].count(0) == 1
     choice.renew(60.0)
     assert slow.slowness == 1
@@ -74,8 +74,8 @@ def test__member_that_is_clearly_slower__gets_calls_only_under_load_and_is_tried
 
 def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
     choice = choice_of({}, {}, {})
-    fast = choice.listed[0]
-    fast.note_speed(-0.5)
+    fast = choice.listed_members[0]
+    fast.record_speed(-0.5)
     assert len({call(choice) for _ in range(3)}) == 3
     for _ in range(3):
         start(choice)
@@ -83,14 +83,14 @@ def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
 
 
 def test__method_that_becomes_slow__is_noticed_within_some_calls():
-    question, pace = Pace(), Pace()
-    question.took(0.0005)
+    question, pace = UsualDuration(), UsualDuration()
+    question.record_duration(0.0005)
     for _ in range(100):
-        pace.took(0.0005)
-    assert not pace.is_long_beside(question)
-    ratios = [pace.took(0.05) for _ in range(30)]
+        pace.record_duration(0.0005)
+    assert not pace.is_long_compared_to(question)
+    ratios = [pace.record_duration(0.05) for _ in range(30)]
     assert ratios[0] == pytest.approx(math.log(100), rel=0.02)
-    assert pace.is_long_beside(question)
+    assert pace.is_long_compared_to(question)
 
 
 def test__member_that_fails_at_once__gets_no_more_than_its_share_while_the_others_work():
@@ -115,7 +115,7 @@ def test__shares__limit_members_unless_no_other_is_left():
     choice = choice_of({"share": 0.0}, {"share": 0.1}, {})
     ports = Counter(call(choice) for _ in range(1100))
     assert (ports[0], ports[1]) == (0, pytest.approx(100, abs=30))
-    locations = sorted((member.location for member in choice.listed), key=lambda location: location.port)
+    locations = sorted((member.location for member in choice.listed_members), key=lambda location: location.port)
     assert choice.choose(affinity=None, avoided=locations[2:], now=0.0).location == locations[1]
     assert choice.choose(affinity=None, avoided=locations[::-1], now=0.0).location == locations[2]
 
@@ -158,7 +158,7 @@ def test__long_calls__ask_a_balancer_unless_this_host_is_the_only_client(foreign
     for second in (1, 2):
         for _ in range(50):
             call(choice)
-        choice.take_answer(answer({"reports_load": True, "started": second * (50 + foreign)}), (), second)
+        choice.apply_balancer_answer(answer({"reports_load": True, "started": second * (50 + foreign)}), (), second)
     assert choice.needs_balancer(is_short=False, may_skip=True) is asks
     assert not choice.needs_balancer(is_short=True, may_skip=True)
     assert choice.needs_balancer(is_short=True, may_skip=False)
@@ -166,37 +166,37 @@ def test__long_calls__ask_a_balancer_unless_this_host_is_the_only_client(foreign
 
 def test__report__fits_into_a_request_and_has_each_call_once():
     choice = choice_of(*[{"host_name": "h" * 200}] * 500)
-    for member in choice.listed:
+    for member in choice.listed_members:
         choice.end(choice.start(member.location), has_failed=False, now=0.0)
-    reports = [list(choice.take_report()) for _ in range(3)]
+    reports = [list(choice.collect_report()) for _ in range(3)]
     assert [sum(each.ended for each in report) for report in reports] == [len(reports[0]), 500 - len(reports[0]), 0]
     assert sum(each.ByteSize() for each in reports[0]) < 60_000
 
 
 def test__table__shows_the_calls_of_others_until_they_close_or_die(directory, monkeypatch):
-    first, second, third = (HostCalls("test") for _ in range(3))
-    row = first.renew([("a:1", 0)], started=0)[0]["a:1"]
-    assert second.renew([("b:1", 9), ("a:1", 2)], started=11)[0]["a:1"] == row
-    third.renew([("a:1", 300)], started=300)
-    first.write(row, running=1, started=1)
-    assert (first.count_others(row), first.renew([("a:1", 1)], started=1)[1]) == (257, 0)
-    second.write(row, running=3, started=12)
+    first, second, third = (HostCallTable("test") for _ in range(3))
+    row = first.renew([("a:1", 0)], started_calls=0)[0]["a:1"]
+    assert second.renew([("b:1", 9), ("a:1", 2)], started_calls=11)[0]["a:1"] == row
+    third.renew([("a:1", 300)], started_calls=300)
+    first.publish_counts(row, running_calls=1, started_calls=1)
+    assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (257, 0)
+    second.publish_counts(row, running_calls=3, started_calls=12)
     third.close()
-    assert (first.count_others(row), first.renew([("a:1", 1)], started=1)[1]) == (3, 1)
+    assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (3, 1)
     monkeypatch.setattr(host_calls, "DEAD_AFTER_MS", -1)
-    first.renew([("a:1", 1)], started=1)
-    assert first.count_others(row) == 0
+    first.renew([("a:1", 1)], started_calls=1)
+    assert first.count_other_processes_calls(row) == 0
     first.close()
     assert not list(directory.iterdir())
 
 
 def test__table_whose_file_is_removed__is_shared_again_after_a_renewal(directory):
-    first, second = HostCalls("test"), HostCalls("test")
-    first.renew([("a:1", 2)], started=2)
+    first, second = HostCallTable("test"), HostCallTable("test")
+    first.renew([("a:1", 2)], started_calls=2)
     next(directory.iterdir()).unlink()
-    row = second.renew([("a:1", 0)], started=0)[0]["a:1"]
-    first.renew([("a:1", 2)], started=2)
-    assert second.count_others(row) == 2
+    row = second.renew([("a:1", 0)], started_calls=0)[0]["a:1"]
+    first.renew([("a:1", 2)], started_calls=2)
+    assert second.count_other_processes_calls(row) == 2
 
 
 def test__directory_that_others_can_change__is_not_used(directory):

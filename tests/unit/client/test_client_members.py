@@ -121,8 +121,8 @@ def test__slow_start__gives_a_new_member_few_calls(make_field, connect):
 
 
 def test__frequent_short_calls__skip_the_balancer_and_heed_the_load_of_other_hosts(make_field, connect, monkeypatch):
-    monkeypatch.setattr(routing, "LONG", float("inf"))
-    monkeypatch.setattr(routing, "COMPARE_EVERY_S", 3600)
+    monkeypatch.setattr(routing, "LONG_CALL_FACTOR", float("inf"))
+    monkeypatch.setattr(routing, "BALANCER_PROBE_INTERVAL_S", 3600)
     field = make_field(workers=2)
     busy, idle = field.workers
     busy.foreign_requests = 6

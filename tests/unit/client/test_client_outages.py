@@ -26,7 +26,7 @@ def test__no_balancer_answers__calls_use_the_last_locations(make_field, connect,
 
 
 def test__channel_at_rest__has_no_thread_and_still_knows_the_last_locations(make_field, connect, monkeypatch):
-    monkeypatch.setattr(service_watch, "IDLE_S", 0.1)
+    monkeypatch.setattr(service_watch, "IDLE_TIMEOUT_S", 0.1)
     field = make_field(workers=1)
     channel = connect(field.addresses)
     channel.call()

@@ -13,8 +13,8 @@ from support.grpc_servers import TinyServer
 from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers, NoLocationError, ServiceLocation, balanced_channel
-from quaestor_actors.client.balancers import first_choice
-from quaestor_actors.client.routing import Preference
+from quaestor_actors.client.balancers import choose_location
+from quaestor_actors.client.routing import LocationPreference
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse
 
 TIMEOUT_S = 20.0
@@ -112,18 +112,18 @@ def test__only_location_ends_before_its_successor_is_known__the_second_try_waits
 
 def test__location_that_failed__is_avoided_for_a_second() -> None:
     first, second = (ServiceLocation("Worker", "localhost", port) for port in (1, 2))
-    preference = Preference(stick_s=0.0)
-    preference.drop(first, 10.0)
-    preference.drop(second, 10.5)
-    assert list(preference.avoided(10.9)) == [first, second]
-    assert list(preference.avoided(11.0)) == [second]
-    preference.drop(first, 11.1)
-    assert list(preference.avoided(11.2)) == [second, first]
+    preference = LocationPreference(stick_s=0.0)
+    preference.avoid_location(first, 10.0)
+    preference.avoid_location(second, 10.5)
+    assert list(preference.list_avoided(10.9)) == [first, second]
+    assert list(preference.list_avoided(11.0)) == [second]
+    preference.avoid_location(first, 11.1)
+    assert list(preference.list_avoided(11.2)) == [second, first]
 
 
 def test__every_location_has_failed__the_one_whose_failure_is_the_oldest_comes_next() -> None:
     best, other = (ServiceLocation("Worker", "localhost", port) for port in (1, 2))
-    assert first_choice([best, other], service="Worker", scope="", avoid=[other, best]) == other
+    assert choose_location([best, other], service="Worker", scope="", avoid=[other, best]) == other
 
 
 def test__stream_of_requests__is_used_up_by_the_first_try(open_channel: Open) -> None:

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from testbed.waiting import PATIENCE_S
 
-from quaestor_actors.cluster import Cluster, door
-from quaestor_actors.cluster.door import Door, Message, line_of
-from quaestor_actors.cluster.terms import boot_clock
+from quaestor_actors.cluster import Cluster, control_socket
+from quaestor_actors.cluster.control_socket import DaemonConnection, Message, encode_line
+from quaestor_actors.cluster.terms import read_boot_clock
 
 LEASE_S = 60.0
 """Long enough for each test, which renews nothing."""
@@ -26,7 +26,7 @@ class ScriptedDaemon:
     def __init__(self, listener: socket.socket) -> None:
         """Take the socket to which members connect."""
         self._listener = listener
-        self._connections: list[Door] = []
+        self._connections: list[DaemonConnection] = []
 
     def join(self, **arguments: Any) -> Cluster:
         """Have this process join, as the leader."""
@@ -43,7 +43,7 @@ class ScriptedDaemon:
             fields: of `joined`.
         """
         connected, _ = self._listener.accept()
-        self._connections.append(Door(connected, 0))
+        self._connections.append(DaemonConnection(connected, 0))
         identifier = self.expect("join")["identifier"]
         peer = {"identifier": identifier, "host": "", "port": 0, "metadata": {}, "standby": False}
         leader = {"identifier": identifier, "token": 7}
@@ -55,7 +55,7 @@ class ScriptedDaemon:
             "knows": ["messages", "states"],
         }
         self.send(joined={**known, "peers": [{**peer, "machine": "", "pid": 0, "since": 0}], **fields})
-        self.send(leads={"token": 7, "until": boot_clock() + LEASE_S})
+        self.send(leads={"token": 7, "until": read_boot_clock() + LEASE_S})
 
     def drop(self) -> None:
         """Take the next connection, and end it before the member has joined over it."""
@@ -67,7 +67,7 @@ class ScriptedDaemon:
 
     def send_together(self, *messages: Message) -> None:
         """Send messages in such a way that the member reads them at once."""
-        self._connections[-1].send_line(b"".join(map(line_of, messages)))
+        self._connections[-1].send_line(b"".join(map(encode_line, messages)))
 
     def next(self) -> tuple[str, dict[str, Any]]:
         """Wait for the next message, and return its name and its fields."""
@@ -78,10 +78,10 @@ class ScriptedDaemon:
 
     def expect(self, name: str) -> dict[str, Any]:
         """Wait for a message of a name, and return its fields."""
-        end = boot_clock() + PATIENCE_S
+        end = read_boot_clock() + PATIENCE_S
         while (found := self.next())[0] != name:
             # Signs of life never end.
-            assert boot_clock() < end, f"no {name}"
+            assert read_boot_clock() < end, f"no {name}"
         return found[1]
 
     def break_connection(self) -> None:
@@ -100,7 +100,7 @@ def scripted_daemon(folder: Path) -> Iterator[ScriptedDaemon]:
     """Take the place of the peers daemon for this process."""
     with pytest.MonkeyPatch.context() as patch, socket.socket(socket.AF_UNIX) as listener:
         patch.setenv("QUAESTOR_PEERS_DIR", str(folder))
-        with door.short_address(str(folder), door.SOCKET_NAME) as address:
+        with control_socket.open_short_address(str(folder), control_socket.SOCKET_NAME) as address:
             listener.bind(address)
         listener.listen()
         listener.settimeout(PATIENCE_S)

@@ -12,7 +12,7 @@ from testbed.waiting import wait_until
 from unit.cluster.scripted_daemon import ScriptedDaemon, scripted_daemon
 
 from quaestor_actors.cluster import ChangesLostError, Cluster, ClusterError, LeaderChanged, MessageError, State
-from quaestor_actors.cluster.terms import boot_clock
+from quaestor_actors.cluster.terms import read_boot_clock
 
 
 @pytest.fixture
@@ -181,7 +181,7 @@ def test__a_leader_ends_and_the_next_one_begins_in_one_moment__the_reason_is_tha
 def test__the_daemon_takes_no_messages__the_program_hears_it_before_they_fill_the_memory(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.cluster.outbox.MOST_UNSENT_BYTES", 2_000_000)
+    monkeypatch.setattr("quaestor_actors.cluster.outbox.MAX_UNSENT_BYTES", 2_000_000)
 
     def tell_for_ever() -> None:
         while True:
@@ -198,8 +198,8 @@ def test__there_is_always_more_to_send__signs_of_life_go_out_between(
     telling = begin(lambda: [cluster.tell_all(bytes(700_000)) for _ in range(40)])
     daemon.expect("tell")
     # The daemon is so slow that the next sign of life becomes due.
-    due_at = boot_clock() + 0.4
-    wait_until(lambda: boot_clock() > due_at)
+    due_at = read_boot_clock() + 0.4
+    wait_until(lambda: read_boot_clock() > due_at)
     names = [daemon.next()[0] for _ in range(39)]
     assert "alive" in names
     telling.result()

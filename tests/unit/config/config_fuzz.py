@@ -33,13 +33,13 @@ from quaestor_actors.config import (
 )
 from quaestor_actors.config import balancer as balancer_reader
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.agent.rules import registrations_of, rules_of
-from quaestor_actors.core.changes.plan import Plan, diff
+from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.rules import build_member_rules, build_registrations
+from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree import cluster_agents as cluster
-from quaestor_actors.core.tree.user_actor_hosts import actors_here, hosts_of
+from quaestor_actors.core.tree.user_actor_hosts import select_actor_hosts, select_local_actors
 from quaestor_actors.errors import ConfigError, ConfigFault
 
 MOST_SECONDS = 30.0
@@ -173,13 +173,13 @@ def check_loaded(loaded: LoadedCluster) -> None:
     assert all(line.isprintable() for line in loaded.warnings)
     # Messages take it from process to process.
     assert pickle.loads(pickle.dumps(spec)) == spec  # noqa: S301 - just pickled
-    assert diff(spec, spec) == Plan()
+    assert build_plan(spec, spec) == ChangePlan()
     assert spec.host in {"", *(each.name for each in spec.hosts)}
-    here = actors_here(spec)
-    assert set(cluster.create(spec).agents) == {*(agent.agent_type for agent in spec.agents), *here}
-    assert len({name.lower() for name in cluster.create(spec).agents}) == len(spec.agents) + len(here)
+    here = select_local_actors(spec)
+    assert set(cluster.create_cluster_agents(spec).agents) == {*(agent.agent_type for agent in spec.agents), *here}
+    assert len({name.lower() for name in cluster.create_cluster_agents(spec).agents}) == len(spec.agents) + len(here)
     for actor in spec.actors:
-        assert not spec.hosts or hosts_of(actor, spec.hosts)
+        assert not spec.hosts or select_actor_hosts(actor, spec.hosts)
         assert json.loads(json.dumps(actor.settings)) == actor.settings
     for agent in (*spec.agents, *spec.static_agents):
         _check_agent(agent, spec)
@@ -189,13 +189,13 @@ def check_loaded(loaded: LoadedCluster) -> None:
 
 
 def _check_agent(agent: AgentSpec, spec: ClusterSpec) -> None:
-    rules: Any = rules_of(agent, spec, processors=2)
+    rules: Any = build_member_rules(agent, spec, cpu_count=2)
     assert rules.start_concurrency > 0
     assert rules.backoff.delay_s(100, 0.5) >= 0
     assert not agent.ports or agent.process_count in {0, len(agent.ports)}
     for port in agent.ports or (5161,):
-        assert len(registrations_of(agent, port, 1)) in {0, len(agent.service_names)}
+        assert len(build_registrations(agent, port, 1)) in {0, len(agent.service_names)}
     shlex.split(agent.arguments)
     if agent.process_count <= MOST_FINGERPRINTS:
         members = 0 if agent.floating is not None else agent.process_count
-        assert len(group.create(fingerprints(agent)).members) == members
+        assert len(group.create_group(compute_fingerprints(agent)).members) == members

@@ -19,7 +19,7 @@ import yaml
 from pydantic import ValidationError
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-from quaestor_actors.config.keys.models import AgentKeys, ClusterKeys, Keys, LoadBalancerKeys, LogLevel
+from quaestor_actors.config.keys.models import AgentKeys, ClusterKeys, LoadBalancerKeys, LogLevel, SectionKeys
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import AutoShutdown, RestartType, Strategy
 from quaestor_actors.core.spec import ApplyChanges, Condition, FailedChange, IncidentKind
@@ -85,12 +85,12 @@ def _frozen(value: Any) -> Any:
 
 
 @cache
-def good_values(kind: type[Keys]) -> dict[str, list[Any]]:
+def good_values(kind: type[SectionKeys]) -> dict[str, list[Any]]:
     """Return the values of the pool that fit each key of a mapping."""
-    return {name: [value for value in POOL if _is_good(kind, name, value)] for name in kind.names()}
+    return {name: [value for value in POOL if _is_good(kind, name, value)] for name in kind.list_key_names()}
 
 
-def _is_good(kind: type[Keys], name: str, value: Any) -> bool:
+def _is_good(kind: type[SectionKeys], name: str, value: Any) -> bool:
     try:
         kind.model_validate({name: _frozen(value)})
     except ValidationError:
@@ -147,7 +147,7 @@ def _service(kind: str, chance: Random) -> Pairs:
     return Pairs([("agentType", kind), ("ports", [5161, 5162]), *_some(AgentKeys, chance, most=2)])
 
 
-def _some(kind: type[Keys], chance: Random, *, most: int = 4) -> list[tuple[str, Any]]:
+def _some(kind: type[SectionKeys], chance: Random, *, most: int = 4) -> list[tuple[str, Any]]:
     """Return a few keys with good values, without those that every document has."""
     good = good_values(kind)
     names = [name for name in good if not _NOT_TO_START_WITH.fullmatch(name)]

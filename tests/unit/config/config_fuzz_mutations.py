@@ -79,7 +79,7 @@ JUNK = [
     *(b"%YAML 1.1\n---\n", b"---\n", b"...\n", b"<<: *a\n"),
 ]
 
-KEYS = [name for kind in KINDS for name in kind.names()]
+KEYS = [name for kind in KINDS for name in kind.list_key_names()]
 
 
 def _containers(root: Any) -> list[Any]:

@@ -12,7 +12,7 @@ from unit.config.config_hosts import COOKIE, THREE, be
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, actors, load_cluster
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
-from quaestor_actors.core.tree.user_actor_hosts import actors_here, hosts_of
+from quaestor_actors.core.tree.user_actor_hosts import select_actor_hosts, select_local_actors
 from quaestor_actors.errors import ConfigError
 
 ABLE = (
@@ -78,7 +78,7 @@ def of_class(name: str, keys: str = "") -> str:
 def test__no_hosts__actors_run_on_the_machine(folder: Path) -> None:
     spec = load(folder, of_class("Plain"), hosts=None).spec
     assert spec.actors == (ActorSpec(name="T", class_name="parts:Plain", folder=str(folder)),)
-    assert list(actors_here(spec)) == ["T"]
+    assert list(select_local_actors(spec)) == ["T"]
 
 
 def test__all_keys__are_in_the_specification(folder: Path) -> None:
@@ -204,7 +204,7 @@ def test__one_machine__allows_no_hosts_and_ignores_requirements(folder: Path) ->
         "T.requires: clusterConfig has no hosts; add them there, or remove this",
     ]
     spec = load(folder, of_class("Warping"), hosts=None).spec
-    assert list(actors_here(spec)) == ["T"]
+    assert list(select_local_actors(spec)) == ["T"]
 
 
 @pytest.mark.parametrize(
@@ -221,13 +221,13 @@ def test__hosts__have_all_capabilities_that_file_and_class_require(
     folder: Path, name: str, keys: str, expected: tuple[str, ...]
 ) -> None:
     spec = load(folder, of_class(name, keys)).spec
-    assert hosts_of(spec.actors[0], spec.hosts) == expected
+    assert select_actor_hosts(spec.actors[0], spec.hosts) == expected
 
 
 @pytest.mark.parametrize("keys", ["hosts: [a1]", "requires: [disk]"])
 def test__actor_of_another_host__needs_no_class_here(folder: Path, keys: str) -> None:
     spec = load(folder, f"{{T: {{class: 'gone:T', {keys}}}}}").spec
-    assert (len(spec.actors), actors_here(spec)) == (1, {})
+    assert (len(spec.actors), select_local_actors(spec)) == (1, {})
 
 
 def test__requirement__without_any_capabilities__is_a_fault(folder: Path) -> None:
@@ -246,7 +246,7 @@ def test__broken_module__cannot_hurt_the_reader(folder: Path, monkeypatch: pytes
     assert complaints(folder, of_class("Plain")) == [
         f"{at}parts cannot be imported: ZeroDivisionError: division by zero"
     ]
-    monkeypatch.setattr(actors, "_TRIAL_S", 0.5)
+    monkeypatch.setattr(actors, "_IMPORT_TIMEOUT_S", 0.5)
     (folder / "parts.py").write_text("import threading\nthreading.Event().wait()")
     assert complaints(folder, of_class("Plain")) == [f"{at}parts:Plain takes longer than 0.5 s to import"]
 
@@ -271,4 +271,4 @@ def test__example_in_the_documentation__loads(folder: Path, monkeypatch: pytest.
     (folder / CLUSTER_FILE).write_text(configuration)
     for address, expected in {"10.0.0.7": ["Siren"], "10.0.0.8": ["Thermometer"]}.items():
         be(monkeypatch, address)
-        assert list(actors_here(load_cluster(folder, environ=COOKIE).spec)) == expected
+        assert list(select_local_actors(load_cluster(folder, environ=COOKIE).spec)) == expected

@@ -11,10 +11,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
-from quaestor_actors.config.difference import difference
-from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.changes.differences import described, differences
-from quaestor_actors.core.changes.plan import diff
+from quaestor_actors.config.difference import diff_configurations
+from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.changes.differences import describe_changes, diff_specs
+from quaestor_actors.core.changes.plan import build_plan
 from quaestor_actors.core.spec import JobSpec, MissedRuns
 from quaestor_actors.errors import ConfigError
 
@@ -70,8 +70,8 @@ def test__variables__give_numbers_and_lists_in_both_files_and_leave_the_digest_a
     other = load(tmp_path, text, balancer, environ={"N": "2", "PORTS": "7000-7001", "PORT": "5151"})
     assert (other.spec.agents[0].ports, other.spec.balancer.port) == ((7000, 7001), 5151)
     assert one.spec.digest == other.spec.digest
-    assert not one.configuration.is_like(other.configuration)
-    assert load_cluster(tmp_path, environ={}, former=other.configuration).spec == other.spec
+    assert not one.configuration.is_equivalent_to(other.configuration)
+    assert load_cluster(tmp_path, environ={}, previous=other.configuration).spec == other.spec
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=30)
@@ -195,10 +195,10 @@ def test__former_configuration__has_its_included_files_as_they_were(tmp_path):
     text = f"{INCLUDING}agents: {{LoadBalancer: }}"
     before = load(folder, text, files)
     after = load(folder, text, {"conf.d/a.yml": "agents: {b: }\n", "conf.d/c.yml": "agents: {c: }\n"})
-    again = load_cluster(folder, environ={}, former=before.configuration)
+    again = load_cluster(folder, environ={}, previous=before.configuration)
     assert (again.spec, again.configuration) == (before.spec, before.configuration)
     assert before.spec.digest != after.spec.digest
-    assert "+agents: {c: }" in difference(before.configuration, after.configuration)
+    assert "+agents: {c: }" in diff_configurations(before.configuration, after.configuration)
 
 
 # envFile
@@ -247,7 +247,7 @@ def test__key_in_base64_on_two_lines__is_a_warning_and_its_end_is_no_name(tmp_pa
     after = load(tmp_path, WITH_FILE, {"a.env": f"A={'Qm7x' * 16}\nZq2k9XbT7mPw==\n"})
     (warning,) = after.warnings
     assert "a.env:2:1: looks like the end of a key in base64" in warning
-    assert described(differences(before.spec.agents[0], after.spec.agents[0])) == "envFile: A changed, *** added"
+    assert describe_changes(diff_specs(before.spec.agents[0], after.spec.agents[0])) == "envFile: A changed, *** added"
 
 
 def test__file_that_others_can_read__is_a_fault_with_the_command_that_helps(tmp_path):
@@ -268,11 +268,11 @@ def test__changed_secret__replaces_members_and_shows_only_its_name(tmp_path):
     before = load(tmp_path, WITH_FILE, {"a.env": f"A={VALUE}\nB=1"})
     reordered = load(tmp_path, WITH_FILE, {"a.env": f"B=1\n# new\nA={VALUE}"})
     after = load(tmp_path, WITH_FILE, {"a.env": f"A=new-{VALUE}\nC=1"})
-    assert fingerprints(before.spec.agents[0]) == fingerprints(reordered.spec.agents[0])
-    plan = diff(before.spec, after.spec)
+    assert compute_fingerprints(before.spec.agents[0]) == compute_fingerprints(reordered.spec.agents[0])
+    plan = build_plan(before.spec, after.spec)
     assert [str(action) for action in plan.actions] == ["replace  web/1: envFile: A changed, B removed, C added"]
     assert VALUE not in repr((plan, before, after))
-    assert load_cluster(tmp_path, environ={}, former=before.configuration).spec == before.spec
+    assert load_cluster(tmp_path, environ={}, previous=before.configuration).spec == before.spec
 
 
 # Jobs

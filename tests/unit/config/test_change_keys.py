@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.cli.doctor.configuration import of_configuration
+from quaestor_actors.cli.doctor.configuration import check_configuration
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
-from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.agent.rules import max_surge_of
-from quaestor_actors.core.changes.differences import differences
+from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.rules import compute_max_surge
+from quaestor_actors.core.changes.differences import diff_specs
 from quaestor_actors.errors import ConfigError
 
 STEP = "executablePath: sh, restart: transient, probe: none"
@@ -36,7 +36,7 @@ def load(directory: Path, agents: str, *, defaults: str = "") -> LoadedCluster:
 )
 def test__never_run_twice__allows_no_successor(tmp_path: Path, keys: str, defaults: str, surge: int) -> None:
     (agent,) = load(tmp_path, f"Db: {{executablePath: sh, {keys}}}", defaults=defaults).spec.agents
-    assert max_surge_of(agent) == surge
+    assert compute_max_surge(agent) == surge
 
 
 def test__never_run_twice__with_max_surge__is_an_error(tmp_path: Path) -> None:
@@ -66,7 +66,7 @@ def test__database_that_may_get_a_successor__check_and_doctor_warn(
     loaded = load(tmp_path, f"Db: {{executablePath: env, commandLineArguments: redis-server, {keys}}}")
     risk = "Db runs Redis, and a change or a rolling restart may start a second process on its data"
     assert [each.partition("executablePath: ")[2] for each in loaded.warnings] == [f"{risk}; {remedy}"] * bool(remedy)
-    found = [each for each in of_configuration(loaded.spec, tmp_path) if each.check == "configuration"]
+    found = [each for each in check_configuration(loaded.spec, tmp_path) if each.check == "configuration"]
     assert [(each.what, each.remedy) for each in found] == [(risk, remedy)] * bool(remedy)
 
 
@@ -75,8 +75,8 @@ def test__both_keys__added__are_in_the_plan_and_replace_no_member(tmp_path: Path
     old = load(tmp_path, f"Migrate: {{{STEP}}}, {web}").spec.agents[0]
     new = load(tmp_path, f"Migrate: {{{STEP}, maxRunSeconds: 90, neverRunTwice: true}}, {web}").spec.agents[0]
     assert (new.max_run_s, new.job) == (90, None)
-    assert differences(old, new) == (("neverRunTwice", False, True), ("maxRunSeconds", None, 90))
-    assert fingerprints(old) == fingerprints(new)
+    assert diff_specs(old, new) == (("neverRunTwice", False, True), ("maxRunSeconds", None, 90))
+    assert compute_fingerprints(old) == compute_fingerprints(new)
 
 
 def test__max_run_seconds__nobody_waits_for_the_end__is_an_error(tmp_path: Path) -> None:

@@ -9,13 +9,13 @@ import pytest
 from support.directories import point_at
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.agent.launch import compute_fingerprints
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.util.directory_names import (
-    current_folder,
-    remember_current_folder,
-    replaced_current_folder,
-    stable_name,
+    build_stable_path,
+    find_current_directory,
+    find_replaced_cwd,
+    remember_current_directory,
 )
 
 TEXT = """
@@ -55,7 +55,7 @@ def test__next_release__changes_agents__although_the_file_is_the_same(releases: 
     before = agents(releases / "current")
     point_at(releases / "current", "releases/2")
     after = agents(releases / "current")
-    changed = [name for name in before if fingerprints(before[name]) != fingerprints(after[name])]
+    changed = [name for name in before if compute_fingerprints(before[name]) != compute_fingerprints(after[name])]
     assert changed == ["Own", "Inside", "Script", "Option"]
 
 
@@ -96,7 +96,7 @@ def test__standing_name__leads_to_the_same_folder_as_for_the_system(
     releases: Path, monkeypatch: pytest.MonkeyPatch, named: str, expected: str
 ) -> None:
     monkeypatch.chdir(releases)
-    found = stable_name(Path(named))
+    found = build_stable_path(Path(named))
     assert found == releases / expected
     assert found.samefile(named)
 
@@ -104,11 +104,11 @@ def test__standing_name__leads_to_the_same_folder_as_for_the_system(
 def test__current_folder__has_the_name_of_the_shell(releases: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(releases / "current")
     monkeypatch.setenv("PWD", str(releases / "current"))
-    assert current_folder() == releases / "current"
+    assert find_current_directory() == releases / "current"
     # The shell's name does not count if it means another folder, or is not a plain path.
     for wrong in (str(releases), f"{releases}/current/.", "current", "", f"{releases}/gone"):
         monkeypatch.setenv("PWD", wrong)
-        assert current_folder() == releases / "releases" / "1"
+        assert find_current_directory() == releases / "releases" / "1"
 
 
 def test__removed_current_folder__has_the_name_of_the_shell(releases: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,22 +117,22 @@ def test__removed_current_folder__has_the_name_of_the_shell(releases: Path, monk
     monkeypatch.chdir(gone)
     monkeypatch.setenv("PWD", str(gone))
     gone.rmdir()
-    assert current_folder() == gone
+    assert find_current_directory() == gone
     monkeypatch.setenv("PWD", "")
-    assert current_folder() == Path(os.sep)
+    assert find_current_directory() == Path(os.sep)
 
 
 def test__current_folder__behind_a_changed_link__has_a_successor(
     releases: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.util.directory_names._kept", None)
+    monkeypatch.setattr("quaestor_actors.util.directory_names._remembered_cwd", None)
     monkeypatch.chdir(releases / "current")
     # After the program changed its folder, the name does not mean the current one.
     monkeypatch.setenv("PWD", str(releases))
-    assert replaced_current_folder() is None
-    remember_current_folder(releases / "current")
-    assert replaced_current_folder() is None
+    assert find_replaced_cwd() is None
+    remember_current_directory(releases / "current")
+    assert find_replaced_cwd() is None
     point_at(releases / "current", "releases/2")
-    assert replaced_current_folder() == str(releases / "current")
+    assert find_replaced_cwd() == str(releases / "current")
     (releases / "current").unlink()
-    assert replaced_current_folder() is None
+    assert find_replaced_cwd() is None

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.config.keys.models import (
-    KINDS,
+    KEY_MODELS,
     ActorKeys,
     AgentKeys,
     ApiKeys,
@@ -18,18 +18,18 @@ from quaestor_actors.config.keys.models import (
     EtcdKeys,
     FloatingKeys,
     HostKeys,
-    Keys,
     LoadBalancerKeys,
     MailKeys,
     MetricsKeys,
     NotifyKeys,
+    SectionKeys,
     WebhookKeys,
     XdsKeys,
 )
 
 REFERENCE = Path(__file__).parents[3] / "docs" / "configuration.md"
 
-SECTIONS: dict[str, tuple[type[Keys], ...]] = {
+SECTIONS: dict[str, tuple[type[SectionKeys], ...]] = {
     "clusterConfig": (ClusterKeys, HostKeys, MetricsKeys),
     "etcd": (EtcdKeys,),
     "api": (ApiKeys,),
@@ -55,8 +55,10 @@ def rows() -> Iterator[tuple[str, str, str]]:
 
 def test__reference__lists_exactly_the_known_keys() -> None:
     listed = {(section, name) for section, name, _ in rows()}
-    assert listed == {(section, name) for section, kinds in SECTIONS.items() for kind in kinds for name in kind.names()}
-    assert {kind for kinds in SECTIONS.values() for kind in kinds} == set(KINDS)
+    assert listed == {
+        (section, name) for section, kinds in SECTIONS.items() for kind in kinds for name in kind.list_key_names()
+    }
+    assert {kind for kinds in SECTIONS.values() for kind in kinds} == set(KEY_MODELS)
 
 
 def test__reference__has_the_defaults() -> None:
@@ -66,7 +68,7 @@ def test__reference__has_the_defaults() -> None:
         assert written.strip("`").lower().startswith(default), f"{section}: {name} has the default {default}"
 
 
-def default_of(kind: type[Keys], name: str) -> str:
+def default_of(kind: type[SectionKeys], name: str) -> str:
     """Return the default of a key as it is written in a file; empty: it has none, or no value."""
     info = next((info for info in kind.model_fields.values() if info.alias == name), None)
     default: Any = None if info is None else info.get_default(call_default_factory=True, validated_data={})

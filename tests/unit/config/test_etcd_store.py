@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.certificates import Authority
 
-from quaestor_actors.cli.doctor.configuration import _of_secrets
+from quaestor_actors.cli.doctor.configuration import _check_secret_files
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_balancer, load_cluster
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec
@@ -192,7 +192,7 @@ def test__password_file_behind_a_link__works_with_a_warning_of_check_and_doctor(
     assert [each.partition("storePasswordFile: ")[2] for each in loaded.warnings] == [
         f"{link} is a link; name the file itself"
     ]
-    assert [(each.severity, each.what) for each in _of_secrets(loaded.spec)] == [
+    assert [(each.severity, each.what) for each in _check_secret_files(loaded.spec)] == [
         ("warning", f"the password for etcd: {link} is a link")
     ]
 

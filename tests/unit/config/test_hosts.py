@@ -13,7 +13,7 @@ from quaestor_actors.cli import launcher
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
-from quaestor_actors.daemon.launcher.configuration_source import Source
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console
 
 AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
@@ -173,12 +173,12 @@ def test__cluster__has_the_option_host_and_remembers_the_cookie(
 ) -> None:
     specs = []
 
-    def run(spec: ClusterSpec, *, console: Console, source: Source) -> int:
+    def run(spec: ClusterSpec, *, console: Console, source: ConfigurationSource) -> int:
         del console
         specs.append(spec)
         # The real function removes the cookie, too.
         del os.environ[COOKIE_VARIABLE]
-        specs.append(source.begin_reading(None).result())
+        specs.append(source.begin_reading(None).wait_for_result())
         return 0
 
     monkeypatch.setattr(launcher, "run_cluster", run)

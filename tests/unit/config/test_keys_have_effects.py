@@ -23,7 +23,7 @@ from unit.config.config_fuzz_documents import good_values
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_balancer, load_cluster
 from quaestor_actors.config.keys.models import (
     JOB_KEYS,
-    KINDS,
+    KEY_MODELS,
     ActorKeys,
     AgentKeys,
     ApiKeys,
@@ -33,16 +33,16 @@ from quaestor_actors.config.keys.models import (
     EtcdKeys,
     FloatingKeys,
     HostKeys,
-    Keys,
     LoadBalancerKeys,
     MailKeys,
     MetricsKeys,
     NotifyKeys,
+    SectionKeys,
     WebhookKeys,
     XdsKeys,
 )
-from quaestor_actors.config.store import OF_CLIENTS, OF_MEMBERS
-from quaestor_actors.core.changes.differences import KEYS, differences
+from quaestor_actors.config.store import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS
+from quaestor_actors.core.changes.differences import CONFIG_KEYS_BY_FIELD, diff_specs
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 
@@ -77,7 +77,7 @@ BALANCER_FILE: dict[str, Any] = {
     "agents": [],
 }
 
-PLACES: dict[type[Keys], tuple[Any, ...]] = {
+PLACES: dict[type[SectionKeys], tuple[Any, ...]] = {
     ClusterKeys: ("clusterConfig",),
     ActorKeys: ("clusterConfig", "actors", "T"),
     HostKeys: ("clusterConfig", "hosts", "a1"),
@@ -183,7 +183,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def specification(folder: Path, kind: type[Keys], keys: dict[str, Any]) -> ClusterSpec | None:
+def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -> ClusterSpec | None:
     """Load the file with these keys in a mapping of a kind; None: it has a fault."""
     is_balancers = PLACES[kind][0] == "loadBalancerConfig"
     file = copy.deepcopy(BALANCER_FILE if is_balancers else FILE)
@@ -191,7 +191,11 @@ def specification(folder: Path, kind: type[Keys], keys: dict[str, Any]) -> Clust
         file["clusterConfig"]["etcd"] = {}
         del file["agents"][1]
         file["clusterConfig"]["hosts"]["a2"]["address"] = "127.0.0.2"
-    place = ("agents", 1) if kind is AgentKeys and keys.keys() & (OF_CLIENTS | OF_MEMBERS) - {"hosts"} else PLACES[kind]
+    place = (
+        ("agents", 1)
+        if kind is AgentKeys and keys.keys() & (ETCD_CLIENT_KEYS | ETCD_MEMBER_KEYS) - {"hosts"}
+        else PLACES[kind]
+    )
     reduce(lambda part, step: part[step], place, file).update(keys)
     (folder / (LOAD_BALANCER_FILE if is_balancers else CLUSTER_FILE)).write_text(json.dumps(file))
     try:
@@ -202,13 +206,13 @@ def specification(folder: Path, kind: type[Keys], keys: dict[str, Any]) -> Clust
         return None
 
 
-@pytest.mark.parametrize(("kind", "key"), [(kind, key) for kind in KINDS for key in kind.names()])
+@pytest.mark.parametrize(("kind", "key"), [(kind, key) for kind in KEY_MODELS for key in kind.list_key_names()])
 def test__every_key__changes_the_specification_and_is_named_in_plans(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[Keys], key: str
+    folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[SectionKeys], key: str
 ) -> None:
     # Importing the class takes longer than everything else here.
-    monkeypatch.setattr(actors, "_try_out", lambda *_: ())
-    beside = {name: value for name, value in BESIDE.get(key, {}).items() if name in kind.names()}
+    monkeypatch.setattr(actors, "_test_import_class", lambda *_: ())
+    beside = {name: value for name, value in BESIDE.get(key, {}).items() if name in kind.list_key_names()}
     without = specification(folder, kind, beside)
     values = VALUES.get(key, good_values(kind)[key])
     found = ((value, specification(folder, kind, {**beside, key: value})) for value in values)
@@ -217,7 +221,7 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     first = next(others)[1] if without is None else without
     value, other = next(((value, spec) for value, spec in others if spec != first), (None, None))
     assert other is not None, f"{key} is accepted, but does not change the specification"
-    named = {part: after for name, _, after in differences(first, other) for part in name.split(".")}
+    named = {part: after for name, _, after in diff_specs(first, other) for part in name.split(".")}
     if kind is EtcdKeys and key == "port":
         # A plan names the keys of the agent that `etcd` stands for.
         named[key] = named["ports"][0]
@@ -228,7 +232,9 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
 
 def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
     compared = {kind: {field.name for field in fields(kind) if field.compare} for kind in specifications()}
-    assert {kind: set(keys) for kind, keys in KEYS.items()} == compared, "see KEYS in core/changes/differences.py"
+    assert {kind: set(keys) for kind, keys in CONFIG_KEYS_BY_FIELD.items()} == compared, (
+        "see KEYS in core/changes/differences.py"
+    )
 
 
 def test__every_field_of_the_specifications__is_read() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_balancer, load_cluster
-from quaestor_actors.core.agent.rules import rules_of
+from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, OutputSpec, RecyclingSpec, RestartSpec, StopSpec
@@ -408,5 +408,5 @@ def test__max_busy_seconds__is_in_the_rules_of_the_agent(
     tmp_path: Path, keys: str, expected: tuple[float, bool]
 ) -> None:
     spec = with_agent(tmp_path, keys).spec
-    rules = rules_of(spec.agents[0], spec, processors=1)
-    assert (rules.busy_s, rules.knows_busy) == expected
+    rules = build_member_rules(spec.agents[0], spec, cpu_count=1)
+    assert (rules.max_busy_s, rules.can_detect_busy) == expected

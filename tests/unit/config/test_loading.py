@@ -16,8 +16,8 @@ from quaestor_actors.config import (
     CLUSTER_FILE,
     LOAD_BALANCER_FILE,
     LoadedCluster,
-    default_config_directory,
     find_config_directory,
+    find_default_config_directory,
     find_leading_file,
     load_balancer,
     load_cluster,
@@ -247,7 +247,7 @@ def test__config_directory__is_the_named_one_else_current_else_defaults(tmp_path
     assert str(caught.value) == f"{CLUSTER_FILE}: not found in {named}; name its directory with --configDir"
     with pytest.raises(ConfigError, match=f"not found in {named} or {tmp_path};"):
         find_config_directory(None, LOAD_BALANCER_FILE, cwd=named, defaults=tmp_path)
-    assert (default_config_directory() / CLUSTER_FILE).is_file()
+    assert (find_default_config_directory() / CLUSTER_FILE).is_file()
 
 
 def test__no_directory_named__current_one_with_either_file_precedes_the_defaults(tmp_path: Path) -> None:

@@ -14,10 +14,10 @@ from testbed.etcd import program
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
 from quaestor_actors.config.checks.this_host import (
     NotThisHostError,
-    addresses_of,
-    local_addresses,
-    own_address,
-    own_host,
+    identify_this_host,
+    list_local_addresses,
+    resolve_addresses,
+    select_listen_address,
 )
 from quaestor_actors.core.spec import AgentSpec, ShutdownAction
 from quaestor_actors.errors import ConfigError
@@ -118,7 +118,7 @@ def test__hosts__share_one_cluster__each_with_its_own_member(tmp_path: Path) -> 
 
 
 def test__hosts__this_machine_is_found_by_its_address(tmp_path: Path) -> None:
-    reachable = [address for address in local_addresses() if not address.startswith("127.") and address != "::1"]
+    reachable = [address for address in list_local_addresses() if not address.startswith("127.") and address != "::1"]
     if not reachable:
         pytest.skip("this machine has only loopback addresses")
     own = reachable[0]
@@ -188,7 +188,7 @@ def test__impossible_etcd__is_a_fault(tmp_path: Path, keys: str, expected: str) 
 
 
 def test__hosts_of_other_machines__fault_lists_own_addresses(tmp_path: Path) -> None:
-    reachable = [address for address in local_addresses() if not address.startswith("127.") and address != "::1"]
+    reachable = [address for address in list_local_addresses() if not address.startswith("127.") and address != "::1"]
     has = f"it has {', '.join(reachable)}" if reachable else "it has only loopback addresses"
     assert complaints(tmp_path, "hosts: [192.0.2.1]") == [
         f"4:10: agents[0].hosts: none of these hosts is this machine; {has}"
@@ -200,15 +200,15 @@ def test__hosts_of_other_machines__fault_lists_own_addresses(tmp_path: Path) -> 
 
 def test__names__listen_on_their_addresses() -> None:
     local = ("10.0.0.7", "127.0.0.1", "2001:db8::7")
-    assert own_address("node", addresses=("127.0.1.1", "10.0.0.7"), local=local) == "10.0.0.7"
-    assert own_address("node", addresses=("2001:DB8::7",), local=local) == "2001:DB8::7"
+    assert select_listen_address("node", addresses=("127.0.1.1", "10.0.0.7"), local_ips=local) == "10.0.0.7"
+    assert select_listen_address("node", addresses=("2001:DB8::7",), local_ips=local) == "2001:DB8::7"
     with pytest.raises(NotThisHostError, match=r"^this machine cannot resolve node; write an address$"):
-        own_address("node", addresses=(), local=local)
+        select_listen_address("node", addresses=(), local_ips=local)
     expected = "^node, which is 10.0.0.8, is no address of this machine; it has 10.0.0.7, 2001:db8::7$"
     with pytest.raises(NotThisHostError, match=expected):
-        own_address("node", addresses=("10.0.0.8",), local=local)
-    assert addresses_of("LOCALHOST") == ("127.0.0.1",)
-    assert addresses_of("x" * 70) == ()
+        select_listen_address("node", addresses=("10.0.0.8",), local_ips=local)
+    assert resolve_addresses("LOCALHOST") == ("127.0.0.1",)
+    assert resolve_addresses("x" * 70) == ()
 
 
 def test__host_name_for_a_loopback_address__is_unreachable_for_others() -> None:
@@ -217,13 +217,16 @@ def test__host_name_for_a_loopback_address__is_unreachable_for_others() -> None:
     expected = r"^b means 127\.0\.1\.1 here \(see /etc/hosts\), an address that other hosts cannot reach"
     for chosen in (None, "B"):
         with pytest.raises(NotThisHostError, match=expected):
-            own_host(hosts, chosen=chosen, local=local)
-    assert own_host({**hosts, "b": ("127.0.1.1", "10.0.0.7")}, chosen=None, local=local) == ("b", "10.0.0.7")
+            identify_this_host(hosts, chosen_host=chosen, local_ips=local)
+    assert identify_this_host({**hosts, "b": ("127.0.1.1", "10.0.0.7")}, chosen_host=None, local_ips=local) == (
+        "b",
+        "10.0.0.7",
+    )
     with pytest.raises(
         NotThisHostError,
         match=r"^none of these hosts is this machine; it has 10\.0\.0\.7; this machine cannot resolve c",
     ):
-        own_host({"a": ("10.0.0.6",), "c": ()}, chosen=None, local=local)
+        identify_this_host({"a": ("10.0.0.6",), "c": ()}, chosen_host=None, local_ips=local)
 
 
 def test__tls__every_url_is_https(tmp_path: Path) -> None:

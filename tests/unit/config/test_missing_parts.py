@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.config.checks.this_host import NotThisHostError, own_address, own_host
-from quaestor_actors.config.yaml.report import Place, Report
+from quaestor_actors.config.checks.this_host import NotThisHostError, identify_this_host, select_listen_address
+from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.operations.exit_codes import ExitCode, exit_code
+from quaestor_actors.operations.exit_codes import ExitCode, choose_exit_code
 
 LATE = """
 clusterConfig:
@@ -98,24 +98,26 @@ def test__missing_own_address__may_pass_while_the_network_is_down(
     *, addresses: tuple[str, ...], local: tuple[str, ...], may_pass: bool
 ) -> None:
     for ask in (
-        lambda: own_address("node", addresses=addresses, local=local),
-        lambda: own_host({"node": addresses}, chosen=None, local=local),
+        lambda: select_listen_address("node", addresses=addresses, local_ips=local),
+        lambda: identify_this_host({"node": addresses}, chosen_host=None, local_ips=local),
     ):
         with pytest.raises(NotThisHostError) as caught:
             ask()
-        assert caught.value.may_pass is may_pass
+        assert caught.value.may_be_temporary is may_pass
 
 
-PLACE = Place(line=3, column=5, path="agents[0].executablePath")
+PLACE = PlaceInFile(line=3, column=5, path="agents[0].executablePath")
 
 
 def test__lack__is_a_fault__or_a_warning_if_the_rest_may_run() -> None:
-    strict, tolerant = Report(file="a.yml"), Report(file="a.yml", is_tolerant=True)
+    strict, tolerant = ConfigReport(file="a.yml"), ConfigReport(file="a.yml", is_tolerant=True)
     for report in (strict, tolerant):
-        report.lack(PLACE, "no such program")
-    assert [str(fault) for fault in strict.sorted_faults()] == ["a.yml:3:5: agents[0].executablePath: no such program"]
-    assert not tolerant.faults
-    assert tolerant.warning_lines() == (
+        report.add_missing_prerequisite(PLACE, "no such program")
+    assert [str(fault) for fault in strict.list_sorted_errors()] == [
+        "a.yml:3:5: agents[0].executablePath: no such program"
+    ]
+    assert not tolerant.errors
+    assert tolerant.list_warning_lines() == (
         "a.yml:3:5: agents[0].executablePath: no such program; everything that needs it waits, and the rest runs",
     )
 
@@ -125,8 +127,8 @@ def test__lack__is_a_fault__or_a_warning_if_the_rest_may_run() -> None:
     [(True, 0, ExitCode.FAILED), (True, 1, ExitCode.USAGE), (False, 0, ExitCode.USAGE)],
 )
 def test__fault_that_may_pass__alone__allows_a_restart(*, is_tolerant: bool, others: int, code: ExitCode) -> None:
-    report = Report(file="a.yml", is_tolerant=is_tolerant)
-    report.fault(PLACE, "there is no cookie", may_pass=True)
+    report = ConfigReport(file="a.yml", is_tolerant=is_tolerant)
+    report.add_error(PLACE, "there is no cookie", may_be_temporary=True)
     for _ in range(others):
-        report.fault(PLACE, "unknown key")
-    assert exit_code(ConfigError(report.sorted_faults())) is code
+        report.add_error(PLACE, "unknown key")
+    assert choose_exit_code(ConfigError(report.list_sorted_errors())) is code

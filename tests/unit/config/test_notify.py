@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from unit.config.config_hosts import agent, complaints, load
 
-from quaestor_actors.core.changes.differences import described, differences
-from quaestor_actors.core.changes.plan import diff
+from quaestor_actors.core.changes.differences import describe_changes, diff_specs
+from quaestor_actors.core.changes.plan import build_plan
 from quaestor_actors.core.spec import ClusterSpec, IncidentKind, ReceiverSpec, WebhookSpec
 
 URL = "https://hooks.slack.com/services/T012/B034/aB3dE6gH9jK2mN5pQ8sT1vW4"
@@ -90,8 +90,8 @@ def test__plan__hides_addresses_and_bodies() -> None:
     webhook = WebhookSpec(url=URL, headers=(("A", "b"),), body={"key": "k"})
     before = ClusterSpec(name="c", notify=(ReceiverSpec(name="ops", webhook=webhook),))
     after = replace(webhook, url=f"{URL}x", headers=(("A", "c"),), body={"key": "l"})
-    changes = differences(before, replace(before, notify=(ReceiverSpec(name="ops", webhook=after),)))
-    assert described(changes) == (
+    changes = diff_specs(before, replace(before, notify=(ReceiverSpec(name="ops", webhook=after),)))
+    assert describe_changes(changes) == (
         "notify.ops.webhook: url changed; notify.ops.webhook.headers: A changed; notify.ops.webhook: body changed"
     )
 
@@ -101,8 +101,8 @@ def test__missing_file__in_a_changed_configuration__is_refused(missing: dict[str
     running, changed = (ClusterSpec(name="c", notify=(ReceiverSpec(name="ops", **each),)) for each in ({}, missing))
     (name,) = missing.values()
     lacking = replace(changed, lacks=(f"there is no file {name if isinstance(name, str) else name[0]}",))
-    assert diff(running, lacking).refusal == lacking.lacks[0]
-    assert diff(lacking, lacking).refusal is None
+    assert build_plan(running, lacking).refusal == lacking.lacks[0]
+    assert build_plan(lacking, lacking).refusal is None
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 from unit.config.config_hosts import be
 
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
-from quaestor_actors.core.etcd.agent import keeps_etcd
+from quaestor_actors.core.etcd.agent import manages_etcd
 
 CLIENTS = "--listen-client-urls=https://10.0.0.7:2379"
 PEERS = "--listen-peer-urls https://10.0.0.7:2380"
@@ -75,4 +75,4 @@ def test__a_host_outside_the_list_of_etcd__judges_like_the_others(
 ) -> None:
     be(monkeypatch, "10.0.0.8")
     loaded = load(tmp_path, keys, has_hosts=True, QUAESTOR_ETCD_PASSWORD="secret")  # noqa: S106 - of no etcd
-    assert (keeps_etcd(loaded.spec), find_open(loaded)) == (is_kept, addresses)
+    assert (manages_etcd(loaded.spec), find_open(loaded)) == (is_kept, addresses)

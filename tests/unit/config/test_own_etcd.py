@@ -10,9 +10,9 @@ import pytest
 from testbed.etcd import program
 
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
-from quaestor_actors.core.agent.rules import rules_of
+from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.changes.planning import plan_change
-from quaestor_actors.core.etcd.agent import find_cookie_directory, find_kept_etcd, read_flags
+from quaestor_actors.core.etcd.agent import find_cookie_directory, find_managed_etcd, read_flags
 from quaestor_actors.errors import ConfigError
 
 ETCD = str(program("etcd"))
@@ -22,7 +22,7 @@ ETCD = str(program("etcd"))
 def _as_a_user(monkeypatch: pytest.MonkeyPatch) -> None:
     """Have the default data directory below XDG_STATE_HOME, also for root."""
     monkeypatch.setattr(
-        "quaestor_actors.config.etcd_data._state_directory", lambda found: Path(found["XDG_STATE_HOME"])
+        "quaestor_actors.config.etcd_data._find_state_directory", lambda found: Path(found["XDG_STATE_HOME"])
     )
 
 
@@ -58,7 +58,7 @@ def test__one_key__gives_an_etcd_that_requires_certificates_on_both_ports(
     assert flags["listen-client-urls"] == "https://127.0.0.1:2379"
     assert (found.use_tls, found.tls.client_certificate) == (True, flags["cert-file"])
     assert find_cookie_directory(agent) == flags["data-dir"] == str(tmp_path / "quaestor" / "c" / "etcd-2379")
-    assert rules_of(agent, loaded.spec, processors=1).waits_for_hosts is (count > 1)
+    assert build_member_rules(agent, loaded.spec, cpu_count=1).waits_for_hosts is (count > 1)
     assert not (tmp_path / "quaestor").exists()
 
 
@@ -68,7 +68,7 @@ def test__false__gives_none(tmp_path: Path) -> None:
 
 def test__host_outside_its_list__has_a_certificate_and_no_member(tmp_path: Path) -> None:
     spec = load(tmp_path, etcd={"hosts": ["a1"], "port": 12379, "dataDirectory": "d"}, count=2, host="a2").spec
-    assert find_kept_etcd(spec) is None
+    assert find_managed_etcd(spec) is None
     assert find_cookie_directory(spec.agents[0]) == str(tmp_path / "d")
     assert (spec.stores[0].endpoints, spec.stores[0].use_tls) == ((("127.0.0.1", 12379),), True)
 
@@ -111,7 +111,7 @@ def test__named_program__keeps_the_data_that_the_agent_has(
     if with_data is not None:
         give_data(tmp_path / with_data)
     spec = load(tmp_path, store(executablePath=ETCD, **keys)).spec
-    assert (find_kept_etcd(spec) is not None) is is_derived
+    assert (find_managed_etcd(spec) is not None) is is_derived
 
 
 def test__another_default_directory__is_refused_while_the_cluster_runs_and_named_at_a_start(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_balancer, load_cluster
 from quaestor_actors.config.loaded import LoadedCluster
-from quaestor_actors.core.changes.differences import described, differences
+from quaestor_actors.core.changes.differences import describe_changes, diff_specs
 from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.errors import ConfigError
 
@@ -121,7 +121,7 @@ def test__change__is_named_by_its_key_and_neither_order_nor_defaults_are_one(tmp
         )
     )
     assert reordered == before
-    assert described(differences(before, after)).split("; ") == [
+    assert describe_changes(diff_specs(before, after)).split("; ") == [
         "services.A.slowStartSeconds: 5 -> 9",
         "services.B.sameHostFirst: true -> false",
         "services.C.affinityKey: not set -> user",

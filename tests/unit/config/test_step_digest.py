@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from unit.config.config_hosts import ETCD, agent, be, by_type, complaints, load
 
-from quaestor_actors.core.hosts.floating import floating_of
+from quaestor_actors.core.hosts.floating import list_placeable_agents
 
 STEP = "floating: {}, restart: transient, probe: none"
 WEB = agent("Web", "hosts: [a2], dependsOn: {Migrate: completed}")
@@ -28,7 +28,7 @@ def test__step__is_one_on_every_host__and_is_not_placed(tmp_path: Path) -> None:
     for host in ("a1", "a2"):
         spec = load(tmp_path, ETCD + agent("Migrate", STEP) + agent("Cron", "floating: {}") + WEB, host=host).spec
         assert (spec.one_off_steps, by_type(spec)["Migrate"].members) == ({"Migrate"}, {"Migrate/1": 1})
-        assert [each.agent for each in floating_of(spec)] == ["Cron"]
+        assert [each.agent for each in list_placeable_agents(spec)] == ["Cron"]
 
 
 def test__step_with_two_members__is_an_error(tmp_path: Path) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from quaestor_actors.config.keys import synonyms
-from quaestor_actors.config.keys.messages import unknown_key
-from quaestor_actors.config.keys.models import KINDS, AgentKeys, ClusterKeys, MetricsKeys, NotifyKeys
+from quaestor_actors.config.keys.messages import describe_unknown_key
+from quaestor_actors.config.keys.models import KEY_MODELS, AgentKeys, ClusterKeys, MetricsKeys, NotifyKeys
 
-AGENT = AgentKeys.names()
+AGENT = AgentKeys.list_key_names()
 
 
 @pytest.mark.parametrize(
@@ -26,26 +26,26 @@ AGENT = AgentKeys.names()
     ],
 )
 def test__key_of_another_tool__fault_names_ours(key: str, ours: str) -> None:
-    assert unknown_key(key, AGENT) == f"unknown key (did you mean {ours}?)"
+    assert describe_unknown_key(key, AGENT) == f"unknown key (did you mean {ours}?)"
 
 
 def test__key_without_counterpart__fault_gives_advice() -> None:
-    assert unknown_key("priority", AGENT) == "unknown key (dependsOn sets the order of starts)"
-    assert unknown_key("logging", AGENT).startswith("unknown key (each member has its own output file")
-    assert unknown_key("logging", ClusterKeys.names()) == "unknown key (did you mean logLevel?)"
-    assert unknown_key("command", AGENT) == (
+    assert describe_unknown_key("priority", AGENT) == "unknown key (dependsOn sets the order of starts)"
+    assert describe_unknown_key("logging", AGENT).startswith("unknown key (each member has its own output file")
+    assert describe_unknown_key("logging", ClusterKeys.list_key_names()) == "unknown key (did you mean logLevel?)"
+    assert describe_unknown_key("command", AGENT) == (
         "unknown key (did you mean executablePath? Its arguments go into commandLineArguments)"
     )
 
 
 def test__receiver__has_the_names_of_other_tools() -> None:
-    assert unknown_key("alerts", ClusterKeys.names()) == "unknown key (did you mean notify?)"
-    assert unknown_key("slack", NotifyKeys.names()) == "unknown key (did you mean webhook?)"
+    assert describe_unknown_key("alerts", ClusterKeys.list_key_names()) == "unknown key (did you mean notify?)"
+    assert describe_unknown_key("slack", NotifyKeys.list_key_names()) == "unknown key (did you mean webhook?)"
 
 
 def test__unknown_key__fault_lists_only_a_few_keys() -> None:
-    assert unknown_key("qqq", AGENT) == "unknown key (`quaestor schema` lists all keys)"
-    assert unknown_key("qqq", MetricsKeys.names()) == "unknown key (known are port, host)"
+    assert describe_unknown_key("qqq", AGENT) == "unknown key (`quaestor schema` lists all keys)"
+    assert describe_unknown_key("qqq", MetricsKeys.list_key_names()) == "unknown key (known are port, host)"
 
 
 def test__table__has_only_known_keys__and_hides_none() -> None:
@@ -55,9 +55,9 @@ def test__table__has_only_known_keys__and_hides_none() -> None:
         "agentDefaults",
         "include",
         "loadBalancerConfig",
-        *(name for kind in KINDS for name in kind.names()),
+        *(name for kind in KEY_MODELS for name in kind.list_key_names()),
     }
-    assert synonyms._KEYS.keys() <= names
-    for kind in KINDS:
-        for name in kind.names():
-            assert synonyms.advice_on(name) is None
+    assert synonyms._SYNONYMS_BY_KEY.keys() <= names
+    for kind in KEY_MODELS:
+        for name in kind.list_key_names():
+            assert synonyms.find_advice_for_key(name) is None

@@ -17,12 +17,12 @@ from cryptography.x509.oid import NameOID
 from support.certificates import Authority, PrivateKey, private_pem
 
 from quaestor_actors.config import load_balancer, load_cluster
-from quaestor_actors.config.checks.certificate import check_authorities, check_client_certificate
-from quaestor_actors.config.keys.models import Keys
-from quaestor_actors.config.keys.sections import Section, read_section
+from quaestor_actors.config.checks.certificate import check_ca_file, check_client_certificate
+from quaestor_actors.config.keys.models import SectionKeys
+from quaestor_actors.config.keys.sections import ConfigSection, read_section
 from quaestor_actors.config.keys.value_rules import FileName
 from quaestor_actors.config.yaml.document import read_document
-from quaestor_actors.config.yaml.report import Place, Report
+from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.errors import ConfigError
@@ -30,7 +30,7 @@ from quaestor_actors.errors import ConfigError
 A_WHILE_AGO = timedelta(minutes=-5)
 
 
-class ClientKeys(Keys):
+class ClientKeys(SectionKeys):
     """The keys for a client's certificate."""
 
     client_certificate: FileName | None = None
@@ -44,25 +44,25 @@ class Client:
     def __init__(self, folder: Path, **keys: str) -> None:
         file = folder / "client.yml"
         file.write_text("".join(f"{key}: {value}\n" for key, value in keys.items()))
-        self.report = Report(file="f")
-        section: Section[ClientKeys] = read_section(
-            read_document(file, self.report), ClientKeys, report=self.report, place=Place(line=1, column=1)
+        self.report = ConfigReport(file="f")
+        section: ConfigSection[ClientKeys] = read_section(
+            read_document(file, self.report), ClientKeys, report=self.report, place=PlaceInFile(line=1, column=1)
         )
         given = section.keys
         self.pair = check_client_certificate(
-            section, given.client_certificate, given.client_private_key_file, folder=folder, report=self.report
+            section, given.client_certificate, given.client_private_key_file, directory=folder, report=self.report
         )
-        self.authorities = check_authorities(section, given.ca_certificate_file, folder=folder, report=self.report)
+        self.authorities = check_ca_file(section, given.ca_certificate_file, directory=folder, report=self.report)
 
     @property
-    def faults(self) -> list[str]:
+    def errors(self) -> list[str]:
         """The faults of the file."""
-        return [str(fault) for fault in self.report.faults]
+        return [str(fault) for fault in self.report.errors]
 
     @property
     def warnings(self) -> tuple[str, ...]:
         """The warnings about the file."""
-        return self.report.warning_lines()
+        return self.report.list_warning_lines()
 
 
 @pytest.fixture
@@ -203,7 +203,7 @@ def test__client__one_file_or_two__gives_absolute_paths(tmp_path: Path, ours: Au
     apart = Client(tmp_path, clientCertificate="me.pem", clientPrivateKeyFile="me.key")
     together = Client(tmp_path, clientCertificate=Path(both).name)
     assert (apart.pair, together.pair) == (files, (both, None))
-    assert apart.faults + together.faults == []
+    assert apart.errors + together.errors == []
     assert apart.warnings + together.warnings == ()
 
 
@@ -248,12 +248,12 @@ def test__client__unusable_files__are_faults_with_a_remedy(tmp_path: Path, ours:
             f"1:20: clientCertificate: {key} is not a certificate chain in PEM form",
         ),
     ):
-        assert Client(tmp_path, **keys).faults == [f"f:{expected}"]
+        assert Client(tmp_path, **keys).errors == [f"f:{expected}"]
 
 
 def test__client__value_that_is_not_a_path__is_one_fault(tmp_path: Path) -> None:
-    assert len(Client(tmp_path, clientCertificate="[]", clientPrivateKeyFile="x").faults) == 1
-    assert len(Client(tmp_path, clientCertificate="''").faults) == 1
+    assert len(Client(tmp_path, clientCertificate="[]", clientPrivateKeyFile="x").errors) == 1
+    assert len(Client(tmp_path, clientCertificate="''").errors) == 1
 
 
 def test__client__combined_file_open_to_all_users__is_a_warning(tmp_path: Path, ours: Authority) -> None:
@@ -266,7 +266,7 @@ def test__client__combined_file_open_to_all_users__is_a_warning(tmp_path: Path, 
 def test__authorities__of_the_system__are_usable(tmp_path: Path, ours: Authority) -> None:
     (tmp_path / "ca.pem").write_bytes("# Müller & Söhne\n".encode() + ours.root_pem * 2)
     client = Client(tmp_path, caCertificateFile="ca.pem")
-    assert (client.authorities, client.faults, client.warnings) == (str(tmp_path / "ca.pem"), [], ())
+    assert (client.authorities, client.errors, client.warnings) == (str(tmp_path / "ca.pem"), [], ())
     assert Client(tmp_path).authorities is None
 
 
@@ -280,7 +280,7 @@ def test__authorities__unusable_file__is_a_fault(tmp_path: Path, ours: Authority
         ("broken.pem", f"{tmp_path}/broken.pem holds no certificate in PEM form"),
         (key, f"{key} holds no certificate in PEM form"),
     ):
-        assert Client(tmp_path, caCertificateFile=file).faults == [f"f:1:20: caCertificateFile: {expected}"]
+        assert Client(tmp_path, caCertificateFile=file).errors == [f"f:1:20: caCertificateFile: {expected}"]
 
 
 def test__authorities__all_expired__is_a_warning_with_the_date(tmp_path: Path, ours: Authority) -> None:
@@ -296,7 +296,7 @@ def test__messages__never_contain_a_part_of_a_key(tmp_path: Path, ours: Authorit
     _, key = ours.issue("client")
     secret = [line for line in Path(key).read_text().splitlines() if not line.startswith("-")]
     Path(key).write_text(Path(key).read_text().replace("PRIVATE KEY", "CERTIFICATE"))
-    told = str(Client(tmp_path, clientCertificate=key, caCertificateFile=key).faults)
+    told = str(Client(tmp_path, clientCertificate=key, caCertificateFile=key).errors)
     assert "not a certificate chain" in told
     assert not any(line in told for line in secret)
 
@@ -306,8 +306,8 @@ def test__file_names__cannot_forge_lines(tmp_path: Path, ours: Authority) -> Non
     Path(both).rename(tmp_path / "a\nb.pem")
     (tmp_path / "a\nb.pem").chmod(0o644)
     client = Client(tmp_path, clientCertificate='"a\\nb.pem"', caCertificateFile='"c\\nd"')
-    assert len(client.warnings) == len(client.faults) == 1
-    assert "\n" not in client.warnings[0] + client.faults[0]
+    assert len(client.warnings) == len(client.errors) == 1
+    assert "\n" not in client.warnings[0] + client.errors[0]
 
 
 def cluster(folder: Path, text: str, balancer_text: str = "") -> Any:

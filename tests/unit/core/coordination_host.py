@@ -14,33 +14,33 @@ from quaestor_actors.core.hosts import coordination
 from quaestor_actors.core.hosts.coordination import Effect, Event, KillSlots
 from quaestor_actors.core.hosts.grants import (
     Grant,
-    Leaving,
-    RunningChanged,
+    HostLeaving,
+    LeaseTerm,
+    RunningSlotsChanged,
     StepAnswer,
     StepNeeds,
     StepOutcome,
     StepRequest,
     StepResult,
-    Term,
 )
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import LeaseNotFoundError, StoreError, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
-    Checked,
     CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
     LeaseFailed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
-    Watched,
+    ListAllKeys,
+    RevokeLease,
     WatchKeys,
 )
 
@@ -114,7 +114,7 @@ class Machine:
         self.allowed: dict[Slot, int] = {}
         self.processes: dict[Slot, Process] = {}
         self.applied_grant, self.told_at = 0, 0.0
-        self.steps, self.answer = StepNeeds(), StepAnswer(request=0, outcome=StepOutcome.RUNNING, host="")
+        self.steps, self.answer = StepNeeds(), StepAnswer(request_number=0, outcome=StepOutcome.RUNNING, host="")
         self._start_actor(term=None, granted={})
 
     def halt(self) -> None:
@@ -161,7 +161,7 @@ class Machine:
 
     # The coordinator actor
 
-    def _start_actor(self, *, term: Term | None, granted: dict[Slot, int]) -> None:
+    def _start_actor(self, *, term: LeaseTerm | None, granted: dict[Slot, int]) -> None:
         self.ids[2] += 1
         self.has_actor, self.lives_until = True, self.world.now + LIFE_S
         self.tail = None
@@ -170,8 +170,8 @@ class Machine:
         self.wake_number = 0
         patience_s = min(WRITE_S, self.world.rules[self.name].ttl_s / 5)
         self.etcd = SimEtcdStore(keep_alive_timeout_s=patience_s, on_close=self.break_watch)
-        self.state = coordination.create(now=self.clock(), term=term, granted=granted)
-        self.on(Leaving() if self.is_leaving else ClockAdvanced())
+        self.state = coordination.create_state(now=self.clock(), term=term, granted_tokens=granted)
+        self.on(HostLeaving() if self.is_leaving else ClockAdvanced())
         self._report()
 
     def lose_actor(self, *, keeps_file: bool, with_tree: bool = False) -> None:
@@ -181,7 +181,7 @@ class Machine:
         self.has_actor, self.lives_until = False, self.world.now + LIFE_S
         self.ids[2] += 1
         self.tail = None
-        term, granted = (self.state.term, dict(self.state.granted)) if keeps_file else (None, {})
+        term, granted = (self.state.term, dict(self.state.granted_tokens)) if keeps_file else (None, {})
         if with_tree:
             # New agents adopt the live processes, and know of no grant.
             self.ids[1] += 1
@@ -194,7 +194,7 @@ class Machine:
     def leave(self) -> None:
         """Stop the floating members in order, and leave."""
         self.is_leaving = True
-        self._tell(partial(self.on, Leaving()), dies_with=ACTOR)
+        self._tell(partial(self.on, HostLeaving()), dies_with=ACTOR)
 
     def on(self, event: Event) -> None:
         if not self.has_actor:
@@ -211,10 +211,10 @@ class Machine:
             return
         if answers := coordination.answer_steps(self.state, rules):
             self._tell(partial(self._take_answer, answers[STEP]), dies_with=TREE)
-        if executing and not coordination.is_entitled(self.state, now, rules):
+        if executing and not coordination.may_run_claimed_members(self.state, now, rules):
             self._end_all_soon(executing)
         self.wake_number += 1
-        wake_at = coordination.next_deadline(self.state, now, rules)
+        wake_at = coordination.find_next_deadline(self.state, now, rules)
         assert wake_at is None or wake_at > now
         has_left = self.is_leaving and self.state.term is None
         assert has_left or wake_at is not None or self.under_way, "nothing will ever happen"
@@ -240,13 +240,13 @@ class Machine:
         match effect:
             case GrantLease(ttl_s=ttl_s):
                 self._ask(partial(world.grant, self, ttl_s), LeaseFailed(reason="no answer"), WRITE_S)
-            case KeepAlive(lease=lease):
+            case KeepLeaseAlive(lease=lease):
                 self._keep_alive(lease, self.etcd.keep_alive(lease), None)
-            case Revoke(lease=lease):
+            case RevokeLease(lease=lease):
                 self._ask(partial(world.revoke, self, lease), None, WRITE_S)
-            case ListAll(number=number) | CheckKeys(number=number):
-                self.tail = None if isinstance(effect, ListAll) else self.tail
-                answer = Listed if isinstance(effect, ListAll) else Checked
+            case ListAllKeys(number=number) | CheckKeys(number=number):
+                self.tail = None if isinstance(effect, ListAllKeys) else self.tail
+                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysChecked
                 failed = FollowingFailed(number=number, reason="no answer")
                 self._ask(partial(world.listed, answer, number), failed, RPC_S)
             case WatchKeys(number=number):
@@ -318,12 +318,12 @@ class Machine:
             if self.under_way.pop(number, None) is None:
                 return
             self._leave_hung(server, has_failed=event is failed)
-            if tail is not None and isinstance(event, Watched):
+            if tail is not None and isinstance(event, KeyChangesReceived):
                 store = self.world.store
                 if era != self.world.era or store.is_away or self.is_cut or tail.position < store.oldest:
                     assert failed is not None
                     event = failed
-                elif tail.number == self.state.follower.number:
+                elif tail.number == self.state.follower.request_number:
                     self.tail = tail
             self.on(event)
             self.world.spread()
@@ -352,10 +352,10 @@ class Machine:
         assert tail is not None
         lag_s = world.random.uniform(0.001, 1.0 if self.is_noisy else 0.01)
         tail.told_at = max(tail.told_at, world.now + lag_s)
-        event = Watched(number=tail.number, batch=batch)
+        event = KeyChangesReceived(number=tail.number, batch=batch)
         self.after(tail.told_at - world.now, partial(self._heard, tail, event), dies_with=ACTOR)
 
-    def _heard(self, tail: Tail, event: Watched) -> None:
+    def _heard(self, tail: Tail, event: KeyChangesReceived) -> None:
         if self.tail is tail or self.world.random.random() < 0.5:
             self.on(event)
 
@@ -378,11 +378,13 @@ class Machine:
         self.after(self.told_at - self.world.now, do, dies_with=dies_with)
 
     def _report(self) -> None:
-        event = RunningChanged(running=frozenset(self.processes), grant=self.applied_grant, steps=self.steps)
+        event = RunningSlotsChanged(
+            running_slots=frozenset(self.processes), applied_grant=self.applied_grant, steps=self.steps
+        )
         self._tell(partial(self.on, event), dies_with=ACTOR)
 
     def _apply_grant(self, grant: Grant) -> None:
-        self.applied_grant, self.allowed = grant.number, dict(grant.slots)
+        self.applied_grant, self.allowed = grant.number, dict(grant.tokens_by_slot)
         if STEP in self.steps.slots and (token := self.allowed.pop(STEP, None)) is not None:
             self._run_step(token, grant.digests.get(token))
         for slot, process in self.processes.items():
@@ -416,13 +418,15 @@ class Machine:
 
     def need(self, digest: str, *, previous: str = "", is_forced: bool = False) -> None:
         """Wait for a run of the step; `answer` gets the result."""
-        request = StepRequest(number=self.answer.request + 1, digest=digest, previous=previous, is_forced=is_forced)
-        self.answer = StepAnswer(request=request.number, outcome=StepOutcome.RUNNING, host="")
+        request = StepRequest(
+            number=self.answer.request_number + 1, digest=digest, previous_digest=previous, is_forced=is_forced
+        )
+        self.answer = StepAnswer(request_number=request.number, outcome=StepOutcome.RUNNING, host="")
         self.steps = replace(self.steps, slots=frozenset({STEP}), requests={STEP: request})
         self._report()
 
     def _take_answer(self, answer: StepAnswer) -> None:
-        if self.steps.requests and answer.request == self.answer.request:
+        if self.steps.requests and answer.request_number == self.answer.request_number:
             self.answer = answer
             if answer.outcome is not StepOutcome.RUNNING:
                 self.steps = replace(self.steps, requests={})

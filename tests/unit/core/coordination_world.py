@@ -18,7 +18,7 @@ from unit.core.coordination_host import RPC_S, START_S, STEP, STOP_S, Machine, P
 from unit.core.simulated_store import SimStore
 
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.agreement import Agreement, Declaration, declare
+from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, apply_declaration
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.coordination import CoordinationRules, Event
 from quaestor_actors.core.spec import Floating, Slot
@@ -26,12 +26,12 @@ from quaestor_actors.core.store import NO_LEASE, Condition, Deleted, HasLease, K
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
-    Checked,
     FollowingFailed,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
     LeaseHeld,
-    Listed,
     StoreChanged,
-    Watched,
     WatchKeys,
 )
 
@@ -124,7 +124,7 @@ class World:
         self.step_runs: list[tuple[str, str]] = []
         """The host and the digest of each run of the one-off step."""
         names = tuple(f"a{number}" for number in range(1, len(rates) + 1))
-        rules = CoordinationRules(cluster=CLUSTER, host="", hosts=names, floating=floating, ttl_s=ttl_s)
+        rules = CoordinationRules(cluster=CLUSTER, host="", hosts=names, floating_agents=floating, ttl_s=ttl_s)
         self.rules_ttl_s = ttl_s
         self.rules = {name: replace(rules, host=name) for name in names}
         self.machines: dict[str, Machine] = {}
@@ -175,12 +175,12 @@ class World:
 
     def scale(self, *floating: Floating) -> None:
         """Change the configuration."""
-        self.rules = {name: replace(rules, floating=floating) for name, rules in self.rules.items()}
+        self.rules = {name: replace(rules, floating_agents=floating) for name, rules in self.rules.items()}
 
     def configure(self, name: str, *floating: Floating, hosts: Iterable[str] | None = None) -> None:
         """Change the configuration of one host."""
         listed = tuple(self.machines if hosts is None else hosts)
-        self.rules[name] = replace(self.rules[name], floating=floating, hosts=listed)
+        self.rules[name] = replace(self.rules[name], floating_agents=floating, hosts=listed)
 
     def heal(self) -> None:
         """End all faults."""
@@ -235,18 +235,18 @@ class World:
         return kept(lease, self.store.leases[lease][0] if self.store.keep_alive(lease) else 0, self.term)
 
     def revoke(self, machine: Machine, lease: int) -> None:
-        executing = {cluster_keys.claim_key(CLUSTER, process.slot) for process in machine.executing()}
+        executing = {cluster_keys.build_claim_key(CLUSTER, process.slot) for process in machine.executing()}
         assert not executing & self.store.under(lease), "a claim is released of what executes"
         self.store.revoke(lease)
 
-    def listed(self, answer: type[Listed | Checked], number: int) -> Event:
+    def listed(self, answer: type[KeysListed | KeysChecked], number: int) -> Event:
         entries = tuple(self.store.entries[key] for key in sorted(self.store.entries) if _is_ours(key))
         return answer(number=number, listing=Listing(revision=self.store.revision, entries=entries))
 
     def watched(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.store.oldest:
             return FollowingFailed(number=watch.number, reason="compacted")
-        return Watched(number=watch.number, batch=WatchBatch(revision=self.store.revision))
+        return KeyChangesReceived(number=watch.number, batch=WatchBatch(revision=self.store.revision))
 
     def spread(self) -> None:
         """Let all watches deliver the changes."""
@@ -267,7 +267,7 @@ class World:
             return ChangeFailed(number=change.number, reason="the lease is gone")
         if succeeded:
             self._check_change(machine, change, before, past, rules)
-        return StoreChanged(number=change.number, succeeded=succeeded, revision=self.store.revision)
+        return StoreChanged(number=change.number, has_succeeded=succeeded, revision=self.store.revision)
 
     def wipe(self) -> None:
         """Lose all data.
@@ -303,7 +303,7 @@ class World:
             if self.now < machine.excused_until:
                 continue
             for process in machine.executing():
-                claim = self.store.entries.get(cluster_keys.claim_key(CLUSTER, process.slot))
+                claim = self.store.entries.get(cluster_keys.build_claim_key(CLUSTER, process.slot))
                 assert claim is not None, f"{machine.name} runs {process.slot} without a claim"
                 assert (claim.create_revision, claim.lease in machine.leases) == (process.token, True)
 
@@ -324,27 +324,29 @@ class World:
     def check_served(self) -> None:
         """Check that all members serve where they should, by the configuration of a1."""
         present = {machine.name: machine for machine in self.present() if machine.name in self.rules["a1"].hosts}
-        floating = self.rules["a1"].floating if present else ()
+        floating = self.rules["a1"].floating_agents if present else ()
         served = self.served()
         assert served.keys() == {slot for agent in floating for slot in agent.slots}, "a copy is not served"
         assert all(len(hosts) == 1 and hosts[0] in present for hosts in served.values())
         assert sum(len(machine.executing()) for machine in self.machines.values()) == len(served)
         leases = {name: machine.state.term.lease for name, machine in present.items() if machine.state.term}
-        here = {cluster_keys.host_key(CLUSTER, name): (name, lease) for name, lease in leases.items()}
-        claims = {cluster_keys.claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()}
-        places = {cluster_keys.slot_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()}
+        here = {cluster_keys.build_host_key(CLUSTER, name): (name, lease) for name, lease in leases.items()}
+        claims = {
+            cluster_keys.build_claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()
+        }
+        places = {cluster_keys.build_slot_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()}
         found = {key: (each.value, each.lease) for key, each in self.store.entries.items() if _is_ours(key)}
-        found.pop(cluster_keys.agreement_key(CLUSTER), None)
+        found.pop(cluster_keys.build_agreement_key(CLUSTER), None)
         for slot in served:
-            found.pop(cluster_keys.record_key(CLUSTER, slot), None)
-        coordinator, lease = found.pop(cluster_keys.coordinator_key(CLUSTER), ("", NO_LEASE))
+            found.pop(cluster_keys.build_job_record_key(CLUSTER, slot), None)
+        coordinator, lease = found.pop(cluster_keys.build_coordinator_key(CLUSTER), ("", NO_LEASE))
         assert leases.get(coordinator, NO_LEASE) == lease, "no host coordinates"
         if present:
             assert found == here | claims | places
-        assert {coordination.coordinator_of(each.state, self.rules[name]) for name, each in present.items()} <= {
+        assert {coordination.find_coordinator(each.state, self.rules[name]) for name, each in present.items()} <= {
             coordinator
         }
-        assert all(machine.state.trouble is None for machine in present.values())
+        assert all(machine.state.store_error is None for machine in present.values())
 
     def _check_change(
         self,
@@ -355,21 +357,23 @@ class World:
         rules: CoordinationRules,
     ) -> None:
         here = {process.slot for process in machine.executing()}
-        records = {cluster_keys.record_key(CLUSTER, slot) for slot in self.protected}
+        records = {cluster_keys.build_job_record_key(CLUSTER, slot) for slot in self.protected}
         for each in change.operations:
-            if (claimed := cluster_keys.claimed_by(CLUSTER, each.key)) and not isinstance(each, Put):
+            if (claimed := cluster_keys.parse_claim_key(CLUSTER, each.key)) and not isinstance(each, Put):
                 assert claimed not in here, "a claim is released of what executes"
             assert isinstance(each, Put) or each.key not in records, "the record of a job that is wanted is deleted"
-            slot = cluster_keys.slot_of(CLUSTER, each.key)
+            slot = cluster_keys.parse_slot_key(CLUSTER, each.key)
             if slot is None or (slot == STEP and STEP in machine.steps.slots and isinstance(each, Put)):
                 continue
-            coordinator = before.get(cluster_keys.coordinator_key(CLUSTER))
+            coordinator = before.get(cluster_keys.build_coordinator_key(CLUSTER))
             assert coordinator is not None, "a place is written without a coordinator"
             assert coordinator.lease in machine.leases, "a place is written by another than the coordinator"
             was = before.get(each.key)
             assert was == past.get(each.key), "a place is written over another that was not seen"
             if isinstance(each, Put):
-                assert cluster_keys.host_key(CLUSTER, each.value) in past, "a copy is placed on a host that is away"
+                assert cluster_keys.build_host_key(CLUSTER, each.value) in past, (
+                    "a copy is placed on a host that is away"
+                )
                 self._check_placement(slot, each.value, was, past, rules)
             else:
                 assert not self._is_wanted(slot, past), "a copy that is wanted has no place"
@@ -383,7 +387,7 @@ class World:
         if was is not None:
             self.moves += 1
             is_right = was.value in declared and slot in declared[was.value].slots
-            assert not is_right or cluster_keys.host_key(CLUSTER, was.value) not in past, "what is right is moved"
+            assert not is_right or cluster_keys.build_host_key(CLUSTER, was.value) not in past, "what is right is moved"
             assert host not in declared or slot in declared[host].slots, "a copy is moved to a host that lacks it"
 
     def _is_wanted(self, slot: Slot, past: Mapping[str, KeyValue]) -> bool:
@@ -393,18 +397,18 @@ class World:
 
     def _check_spread(self, slot: Slot, host: str, past: Mapping[str, KeyValue], rules: CoordinationRules) -> None:
         places = [each.value for key, each in self.store.entries.items() if _agent_of(key) == slot.agent]
-        there = [name for name in rules.hosts if cluster_keys.host_key(CLUSTER, name) in past]
-        spread = {agent.agent: agent.spread for agent in rules.floating}
+        there = [name for name in rules.hosts if cluster_keys.build_host_key(CLUSTER, name) in past]
+        spread = {agent.agent: agent.spread for agent in rules.floating_agents}
         if spread.get(slot.agent):
             assert places.count(host) <= 1 + min(map(places.count, there)), "a host has two more than another one"
 
 
 def _read_agreement(entries: Mapping[str, KeyValue]) -> Agreement:
-    return parse_agreement(entries[cluster_keys.agreement_key(CLUSTER)].value)
+    return parse_agreement(entries[cluster_keys.build_agreement_key(CLUSTER)].value)
 
 
 def _agent_of(key: str) -> str | None:
-    slot = cluster_keys.slot_of(CLUSTER, key)
+    slot = cluster_keys.parse_slot_key(CLUSTER, key)
     return None if slot is None else slot.agent
 
 
@@ -412,11 +416,11 @@ def agreed(*rules: CoordinationRules) -> KeyValue:
     """Return the key of the agreement after hosts have declared these configurations."""
     agreement = Agreement()
     for each in rules:
-        own = Declaration(hosts=frozenset(each.hosts), floating=frozenset(each.floating))
-        agreement = declare(agreement, each.host, own, set())
-    key = cluster_keys.agreement_key(rules[0].cluster)
+        own = HostDeclaration(hosts=frozenset(each.hosts), floating_agents=frozenset(each.floating_agents))
+        agreement = apply_declaration(agreement, each.host, own, set())
+    key = cluster_keys.build_agreement_key(rules[0].cluster)
     return KeyValue(key=key, value=format_agreement(agreement), create_revision=1, mod_revision=1, lease=NO_LEASE)
 
 
 def _is_ours(key: str) -> bool:
-    return key.startswith(cluster_keys.prefix_of(CLUSTER))
+    return key.startswith(cluster_keys.build_cluster_prefix(CLUSTER))

@@ -12,16 +12,16 @@ from unittest.mock import patch
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store_thread import RequestPerformer
-from quaestor_actors.cluster.state_copy import Copy
+from quaestor_actors.cluster.state_copy import StateCopy
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.peers import keys, session
-from quaestor_actors.core.peers.session_state import Session, SessionRules
+from quaestor_actors.core.peers.session_state import PeersSession, SessionRules
 from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.registrar_state import OwnComplete, RegistrarRules
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules
 from quaestor_actors.core.store import Listing, StoreError, StoreUnavailableError, WatchBatch
 from quaestor_actors.core.store_requests import ClockAdvanced, StoreRequest
 from quaestor_actors.peers import states
-from quaestor_actors.peers.own_etcd import SPEC
+from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
 from quaestor_actors.peers.stores import ChosenStore
 
 VALUES = ("{}", "[]")
@@ -82,7 +82,7 @@ class FaultyStore:
     async def get(self, key: str) -> Listing:
         return await self.range(key + "\0")
 
-    async def pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
+    async def iter_pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
         del page_bytes
         yield await self.range(prefix)
 
@@ -180,28 +180,28 @@ class Registry(Machine):
     prefix, decide, rules = location_key.PREFIX, registrar.decide, RegistrarRules()
 
     def __init__(self, store: FaultyStore) -> None:
-        super().__init__(store, registrar.create(now=now()))
-        self.events.put_nowait(OwnComplete())
+        super().__init__(store, registrar.create_registrar(now=now()))
+        self.events.put_nowait(OwnRegistrationsComplete())
 
     def deadline(self) -> float | None:
-        return registrar.next_deadline(self.state, now(), self.rules)
+        return registrar.compute_next_deadline(self.state, now(), self.rules)
 
     def key(self, number: int) -> str:
         return f"{self.prefix}/Worker/h/{number}/http"
 
     def known(self) -> dict[str, int]:
-        return {key: each.mod_revision for key, each in self.state.stored.items()}
+        return {key: each.mod_revision for key, each in self.state.stored_locations.items()}
 
 
 class Coordinator(Machine):
-    prefix, decide = cluster_keys.prefix_of("demo"), coordination.decide
+    prefix, decide = cluster_keys.build_cluster_prefix("demo"), coordination.decide
     rules = coordination.CoordinationRules(cluster="demo", host="a1", hosts=("a1",))
 
     def __init__(self, store: FaultyStore) -> None:
-        super().__init__(store, coordination.create(now=now()))
+        super().__init__(store, coordination.create_state(now=now()))
 
     def deadline(self) -> float | None:
-        return coordination.next_deadline(self.state, now(), self.rules)
+        return coordination.find_next_deadline(self.state, now(), self.rules)
 
     def known(self) -> dict[str, int]:
         return {key: each.mod_revision for key, each in self.state.entries.items() if each.value in VALUES}
@@ -211,29 +211,29 @@ class Groups(Machine):
     prefix, decide, rules = keys.PREFIX, session.decide, SessionRules(boot="b")
 
     def __init__(self, store: FaultyStore) -> None:
-        super().__init__(store, session.create(now=now()))
+        super().__init__(store, session.create_session(now=now()))
 
     def deadline(self) -> float | None:
-        return session.next_deadline(self.state, self.rules)
+        return session.compute_next_deadline(self.state, self.rules)
 
     def key(self, number: int) -> str:
-        return keys.member_key("shop", str(number))
+        return keys.build_member_key("shop", str(number))
 
     def known(self) -> dict[str, int]:
         members = (each for group in self.state.groups.values() for each in group.members.items())
-        return {keys.member_key("shop", name): member.revision for name, member in members}
+        return {keys.build_member_key("shop", name): member.revision for name, member in members}
 
 
 class Member:
     """A connection of the daemon, and the copy at its other end."""
 
-    has_room = True
+    is_writable = True
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.copy = Copy("stock", unsafe=True)
+        self.copy = StateCopy("stock", unsafe=True)
 
-    async def drained(self) -> None:
+    async def wait_until_writable(self) -> None:
         pass
 
     def send_line(self, line: bytes) -> None:
@@ -244,12 +244,14 @@ class Member:
 
 
 class SharedState(Subject):
-    prefix = keys.state_prefix("shop", "stock")
+    prefix = keys.build_state_prefix("shop", "stock")
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store)
         with patch.object(states, "EtcdStore", lambda *_, **__: store):
-            self._daemon = states.States(ChosenStore(SPEC, is_own=True), self, session=Session, trouble=lambda: "")
+            self._daemon = states.SharedStates(
+                ChosenStore(OWN_ETCD_SPEC, is_own=True), self, get_session=PeersSession, get_last_error=lambda: ""
+            )
         self.members: list[Member] = []
         self.join()
 
@@ -259,9 +261,9 @@ class SharedState(Subject):
         self._daemon.follow(member, "shop", {**member.copy.fields, "id": 1})
 
     def known(self) -> dict[str, int]:
-        first, *others = (each.copy.whole() for each in self.members)
+        first, *others = (each.copy.snapshot_entries() for each in self.members)
         assert all(each == first for each in others)
         return {self.prefix + key: revision for key, (_, revision) in first.items()}
 
     def trouble(self) -> str:
-        return self.members[0].copy.why_over or self.members[0].copy.trouble
+        return self.members[0].copy.end_reason or self.members[0].copy.stale_reason

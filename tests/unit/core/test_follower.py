@@ -11,11 +11,11 @@ from unit.core.followed_store import VALUES, Coordinator, FaultyStore, Groups, R
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import LAG_S, LAST_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.follower import MAX_RETRY_S, MAX_WATCH_LAG_S, REFUSED_RETRY_S
 from quaestor_actors.core.store import StoreDeniedError
 
 Story = Callable[[Subject, FaultyStore], Awaitable[None]]
-BACK_S = 2 * LAST_RETRY_S + LAG_S
+BACK_S = 2 * MAX_RETRY_S + MAX_WATCH_LAG_S
 """A copy is right so long after etcd answers again."""
 CHECK_S = 10.0
 
@@ -23,7 +23,7 @@ CHECK_S = 10.0
 @pytest.fixture(autouse=True)
 def _check_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each simulated second costs the renewal of a lease."""
-    monkeypatch.setattr(follower, "CHECK_S", CHECK_S)
+    monkeypatch.setattr(follower, "MIN_CHECK_INTERVAL_S", CHECK_S)
 
 
 async def is_right(subject: Subject) -> bool:
@@ -68,7 +68,7 @@ async def cut_off(subject: Subject, store: FaultyStore) -> None:
 async def watch_loses_a_deletion(subject: Subject, store: FaultyStore) -> None:
     await lose(store, store.data.delete(subject.key(1)))
     assert not await is_right(subject)
-    await asyncio.sleep(CHECK_S + LAG_S)
+    await asyncio.sleep(CHECK_S + MAX_WATCH_LAG_S)
 
 
 async def watch_loses_a_write_among_others(subject: Subject, store: FaultyStore) -> None:
@@ -84,7 +84,7 @@ async def watch_loses_a_deletion_and_breaks(subject: Subject, store: FaultyStore
     await asyncio.sleep(0.01)
     await cut_off(subject, store)
     store.errors.clear()
-    await asyncio.sleep(LAST_RETRY_S)
+    await asyncio.sleep(MAX_RETRY_S)
     assert await is_right(subject) or subject.trouble()
     await asyncio.sleep(BACK_S)
 
@@ -94,7 +94,7 @@ async def etcd_compacts_during_an_outage(subject: Subject, store: FaultyStore) -
     await store.data.delete(subject.key(1))
     store.data.compact(await store.data.put(subject.key(3), "{}"))
     store.errors.clear()
-    await asyncio.sleep(LAST_RETRY_S)
+    await asyncio.sleep(MAX_RETRY_S)
 
 
 async def etcd_returns_with_lower_revisions(subject: Subject, store: FaultyStore) -> None:
@@ -102,7 +102,7 @@ async def etcd_returns_with_lower_revisions(subject: Subject, store: FaultyStore
     store.data = MemoryStore(clock=now)
     await store.data.put(subject.key(3), "{}")
     store.errors.clear()
-    await asyncio.sleep(LAST_RETRY_S)
+    await asyncio.sleep(MAX_RETRY_S)
     assert await is_right(subject)
     await asyncio.sleep(BACK_S)
 
@@ -149,7 +149,7 @@ async def etcd_is_away_for_long(subject: Subject, store: FaultyStore) -> None:
     await asyncio.sleep(5.0)
     store.calls.clear()
     await asyncio.sleep(10.0)
-    assert max(store.calls.values()) == pytest.approx(10.0 / LAST_RETRY_S, abs=1)
+    assert max(store.calls.values()) == pytest.approx(10.0 / MAX_RETRY_S, abs=1)
     store.errors.clear()
     await asyncio.sleep(BACK_S)
 
@@ -164,7 +164,7 @@ async def nothing_changes_and_no_key_is_read(_: Subject, store: FaultyStore) -> 
 async def slow_watch_is_not_taken_for_a_loss(subject: Subject, store: FaultyStore) -> None:
     await asyncio.sleep(CHECK_S - 2.0)
     store.calls.clear()
-    store.lag_s = LAG_S - 1.0
+    store.lag_s = MAX_WATCH_LAG_S - 1.0
     for number in range(3, 9):
         await store.data.put(subject.key(number), "{}")
     await asyncio.sleep(7 * store.lag_s)
@@ -179,7 +179,7 @@ async def watch_that_overtakes_a_check_is_not_taken_for_a_loss(subject: Subject,
     for number in range(10, 25):
         await store.data.put(subject.key(number), "{}")
         await asyncio.sleep(0.2)
-    await asyncio.sleep(LAG_S)
+    await asyncio.sleep(MAX_WATCH_LAG_S)
     assert (store.calls["range"], store.calls["watch"]) == (2, 0)
 
 
@@ -214,11 +214,11 @@ def test__members_with_the_same_copy__share_one_watch_and_get_no_value_twice_aft
             subject.join()
             await asyncio.sleep(0.01)
         assert store.watches == 1
-        parts = [each.copy.parts for each in subject.members]
+        parts = [each.copy.received_parts for each in subject.members]
         await cut_off(subject, store)
         store.errors.clear()
         await asyncio.sleep(BACK_S)
-        assert [each.copy.parts for each in subject.members] == parts
+        assert [each.copy.received_parts for each in subject.members] == parts
         await watch_loses_a_deletion(subject, store)
         assert store.watches == 1
 

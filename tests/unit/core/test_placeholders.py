@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.placeholders import fill_address_placeholders
 
 
 @pytest.mark.parametrize(
@@ -16,12 +16,12 @@ from quaestor_actors.core.placeholders import filled
     ],
 )
 def test__text__only_the_placeholders_are_replaced(text: str, expected: str | None) -> None:
-    assert filled(text, host_name="a1", port=5161) == (expected or text)
+    assert fill_address_placeholders(text, host_name="a1", port=5161) == (expected or text)
 
 
 def test__member_without_a_port__the_placeholder_is_removed() -> None:
-    assert filled("-p={Port}", host_name="a1", port=None) == "-p="
+    assert fill_address_placeholders("-p={Port}", host_name="a1", port=None) == "-p="
 
 
 def test__host_name_like_a_placeholder__is_not_replaced_again() -> None:
-    assert filled("{HostName}", host_name="{Port}", port=1) == "{Port}"
+    assert fill_address_placeholders("{HostName}", host_name="{Port}", port=1) == "{Port}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.probe import ProbeKind, ProbeSpec, can_tell_apart
+from quaestor_actors.core.probe import ProbeKind, ProbeSpec, can_distinguish_processes
 
 
 @pytest.mark.parametrize(
@@ -20,4 +20,4 @@ from quaestor_actors.core.probe import ProbeKind, ProbeSpec, can_tell_apart
 def test__shared_port__a_check_without_the_port_tells_nobody_apart(
     probe: ProbeSpec, environment: tuple[tuple[str, str], ...], *, expected: bool
 ) -> None:
-    assert can_tell_apart(probe, environment) is expected
+    assert can_distinguish_processes(probe, environment) is expected

@@ -42,7 +42,7 @@ class Story:
 
     def __init__(self, spec: ChildSpec) -> None:
         self.now = 100.0
-        self.state = child_actors.create([REGISTRY, spec], Intensity(limit=2, period_s=60))
+        self.state = child_actors.create_supervisor_state([REGISTRY, spec], Intensity(limit=2, period_s=60))
         self.effects: tuple[child_actors.Effect, ...] = ()
         self.tell(StartChildren())
         for name in ("registry", "T"):
@@ -54,7 +54,7 @@ class Story:
         return self
 
     @property
-    def child(self) -> child_actors.Child:
+    def child(self) -> child_actors.ChildActor:
         return self.state.children["T"]
 
     def crashes(self, *, after_s: float = 0.0) -> Story:
@@ -97,8 +97,8 @@ def test__restarts__do_not_count_in_the_supervisor_s_intensity() -> None:
     story = Story(with_rule())
     for _ in range(10):
         story.crashes().works_again()
-    assert story.state.restarts == ()
-    assert not story.state.given_up
+    assert story.state.restart_times == ()
+    assert not story.state.has_given_up
     assert story.child.incarnation == 11
 
 
@@ -121,7 +121,7 @@ def test__limit__allows_exactly_that_many_restarts(limit: int, period_s: float) 
     assert story.effects == ()
     within = f"{limit + 1} restarts within {period_s * 1000:g} s (limit {limit})"
     assert story.child.reason == f"boom; {within}"
-    assert child_actors.next_deadline(story.state) is None
+    assert child_actors.compute_next_deadline(story.state) is None
 
 
 def test__limit__the_window_slides() -> None:
@@ -143,7 +143,7 @@ def test__given_up__later_events_change_nothing() -> None:
 def test__given_up__replaced__starts_without_earlier_failures() -> None:
     story = Story(with_rule(intensity=Intensity(limit=0, period_s=60))).crashes()
     assert story.tell(ReplaceChild(name="T", reason="anew")).effects == (CreateChild(name="T", incarnation=2),)
-    assert (story.child.restarts, story.child.failures, story.child.reason) == ((), 0, "anew")
+    assert (story.child.restart_times, story.child.consecutive_failures, story.child.reason) == ((), 0, "anew")
     assert story.works_again().crashes().child.state is ActorState.FAILED
 
 

@@ -14,7 +14,14 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFact, MembersReconfigured, Phase, StartAll
+from quaestor_actors.core.agent.state import (
+    AgentPhase,
+    DeadlinesDue,
+    Event,
+    MemberFactReported,
+    MembersReconfigured,
+    StartAll,
+)
 from quaestor_actors.core.member.state import (
     Effect,
     Health,
@@ -22,17 +29,17 @@ from quaestor_actors.core.member.state import (
     MemberRules,
     MemberState,
     ProcessExited,
-    Spawn,
-    Spawned,
+    ProcessSpawned,
     SpawnFailed,
+    SpawnProcess,
     StartProbe,
     StartRequested,
-    Terminate,
+    TerminateProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity, Strategy
 
-NAMES = group.member_names("W", 3)
+NAMES = group.list_member_names("W", 3)
 WANTED = dict.fromkeys(NAMES, "f1")
 PERIOD_S, STABLE_S = 10.0, 8.0
 PAUSES_S = (0.0, 0.5, 1.0, 1.5)
@@ -146,19 +153,19 @@ class RestartMachine(RuleBasedStateMachine):
         self.now = 100.0
         self.failing = 0
         self.predicted = Prediction(rules)
-        self.group = group.create(WANTED)
+        self.group = group.create_group(WANTED)
         self.feed(StartAll())
 
     def feed(self, *events: Event) -> None:
-        self.group, effects = group.decide(self.group, events, self.now, self.rules, 0.5)
+        self.group, effects = group.decide_group(self.group, events, self.now, self.rules, 0.5)
         self.answer(effects)
 
     def answer(self, effects: Iterable[Effect]) -> None:
         """Compare the effects with the prediction, and carry them out in the simulated world."""
-        asked = [each for each in effects if isinstance(each, Terminate)]
+        asked = [each for each in effects if isinstance(each, TerminateProcess)]
         assert [each.member_id for each in asked] == self.predicted.asked
         self.predicted.asked = []
-        spawns = [each for each in effects if isinstance(each, Spawn)]
+        spawns = [each for each in effects if isinstance(each, SpawnProcess)]
         assert [each.member_id for each in spawns] == self.predicted.start(self.now)
         for each in asked:
             self.predicted.end_as_asked(each.member_id, self.now)
@@ -171,18 +178,18 @@ class RestartMachine(RuleBasedStateMachine):
             if isinstance(watched, StartProbe):
                 self.predicted.serve(watched.member_id, self.now)
                 health = HealthReported(incarnation=watched.incarnation, health=Health.SERVING, detail="serves")
-                self.feed(MemberFact(member_id=watched.member_id, fact=health))
+                self.feed(MemberFactReported(member_id=watched.member_id, fact=health))
 
-    def started(self, spawn: Spawn, *, fails: bool) -> MemberFact:
+    def started(self, spawn: SpawnProcess, *, fails: bool) -> MemberFactReported:
         incarnation = spawn.incarnation
         process = ProcessId(pid=1000 * NAMES.index(spawn.member_id) + incarnation, start_ticks=1)
-        fact = Spawned(incarnation=incarnation, process=process, port=5161)
+        fact = ProcessSpawned(incarnation=incarnation, process=process, port=5161)
         failed = SpawnFailed(incarnation=incarnation, reason="no such file")
-        return MemberFact(member_id=spawn.member_id, fact=failed if fails else fact)
+        return MemberFactReported(member_id=spawn.member_id, fact=failed if fails else fact)
 
-    def end(self, name: str) -> MemberFact:
+    def end(self, name: str) -> MemberFactReported:
         exited = ProcessExited(incarnation=self.group.members[name].incarnation, reason="exited")
-        return MemberFact(member_id=name, fact=exited)
+        return MemberFactReported(member_id=name, fact=exited)
 
     # Events
 
@@ -201,9 +208,9 @@ class RestartMachine(RuleBasedStateMachine):
     def processes_end_while_their_supervisor_is_replaced(self, names: list[str]) -> None:
         living = [name for name in self.up(NAMES) if name not in names]
         self.predicted.fail(self.up(names), self.now)
-        self.group, effects = group.resume(self.group, living, self.now, self.rules, 0.5)
+        self.group, effects = group.resume_group(self.group, living, self.now, self.rules, 0.5)
         self.answer(effects)
-        self.feed(MembersReconfigured(configured=WANTED), StartAll(fresh=False))
+        self.feed(MembersReconfigured(configured_fingerprints=WANTED), StartAll(is_fresh_launch=False))
 
     @rule(name=st.sampled_from(NAMES))
     def start_by_hand(self, name: str) -> None:
@@ -211,7 +218,7 @@ class RestartMachine(RuleBasedStateMachine):
         names = NAMES if self.predicted.given_up else [name]
         for each in names:
             self.predicted.start_by_hand(each, self.now)
-        self.feed(*(MemberFact(member_id=each, fact=StartRequested(reason="by hand")) for each in names))
+        self.feed(*(MemberFactReported(member_id=each, fact=StartRequested(reason="by hand")) for each in names))
 
     @rule(seconds=st.sampled_from([0.25, 1.0, 2.0, 4.0, STABLE_S, 3600.0]))
     def time_passes(self, seconds: float) -> None:
@@ -239,7 +246,7 @@ class RestartMachine(RuleBasedStateMachine):
 
     @invariant()
     def members_are_where_they_were_predicted(self) -> None:
-        assert (self.group.phase is Phase.GAVE_UP) == self.predicted.given_up, self.group.reason
+        assert (self.group.phase is AgentPhase.GAVE_UP) == self.predicted.given_up, self.group.reason
         members, predicted = self.group.members, self.predicted.members
         assert [n for n, m in members.items() if m.state is MemberState.SERVING] == self.up(NAMES)
         failed = [name for name, each in predicted.items() if not each.is_up and each.due is None]

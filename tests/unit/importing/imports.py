@@ -15,8 +15,8 @@ import yaml
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.importing.kinds import imported
-from quaestor_actors.importing.writing import configuration_text
+from quaestor_actors.importing.kinds import import_configuration
+from quaestor_actors.importing.writing import render_configuration
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +50,8 @@ def write(files: Mapping[str, str | bytes]) -> None:
 def translated(files: Mapping[str, str | bytes], *names: str, profile: str = "", is_checked: bool = True) -> Result:
     """Write files, and import the named ones, or the first. `check` may find only that this machine lacks something."""
     write(files)
-    found = imported([Path(name) for name in names or list(files)[:1]], profile=profile)
-    text = configuration_text(found, name="test", folder=Path.cwd())
+    found = import_configuration([Path(name) for name in names or list(files)[:1]], profile=profile)
+    text = render_configuration(found, name="test", directory=Path.cwd())
     if is_checked:
         Path(CLUSTER_FILE).write_text(text)
         assert _faults() == [], text
@@ -60,7 +60,7 @@ def translated(files: Mapping[str, str | bytes], *names: str, profile: str = "",
     for agent in document["agents"]:
         variables = defaults.get("environmentVariables", {}) | agent.get("environmentVariables", {})
         agents[agent["agentType"]] = defaults | agent | {"environmentVariables": variables}
-    notes = [*found.notes, *(note for agent in found.agents for note in agent.notes)]
+    notes = [*found.warnings, *(note for agent in found.agents for note in agent.warnings)]
     return Result(text, agents, {f"{note.origin} {note.setting}".strip(): note.reason for note in notes})
 
 
@@ -75,5 +75,5 @@ def refusal(files: Mapping[str, str | bytes]) -> str:
     """Write files, and return the message with which the import of the first one is refused."""
     write(files)
     with pytest.raises(ConfigError) as caught:
-        imported([Path(next(iter(files)))])
+        import_configuration([Path(next(iter(files)))])
     return str(caught.value)

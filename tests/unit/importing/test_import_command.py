@@ -16,9 +16,9 @@ from support.profiles import examples
 from testbed.command_line import quaestor
 from unit.importing.imports import refusal, translated, write
 
-from quaestor_actors.cli.commands.importing import KINDS
+from quaestor_actors.cli.commands.importing import SOURCE_TOOLS
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.importing.source import MOST_BYTES
+from quaestor_actors.importing.source import MAX_FILE_BYTES
 
 SAMPLES = {
     "supervisord": "; gr\u00fcn\n[program:web]\ncommand=sleep 9\n",
@@ -30,7 +30,7 @@ SAMPLES = {
 }
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", SOURCE_TOOLS)
 def test_the_content_tells_the_tool_in_any_encoding_and_the_comment_stays(kind: str) -> None:
     for encoding in ("utf-8-sig", "utf-16", "cp1252"):
         result = translated({"web.txt": SAMPLES[kind].replace("\n", "\r\n").encode(encoding)}, is_checked=False)
@@ -92,7 +92,7 @@ def test_the_file_is_private_if_a_source_or_any_directory_above_it_is(private: s
         ({"Procfile": "<<<<<<< HEAD\nweb: a"}, "Procfile:1: a mark of an unfinished merge"),
         ({"Procfile": "\x1b[32mweb: a"}, "Procfile:1: a colour code"),
         ({"a.service": ""}, "a.service: has no programs of systemd to import; a.service: not imported: the unit is"),
-        ({"Procfile": b"#" * (MOST_BYTES + 1)}, "Procfile: larger than 2 MiB"),
+        ({"Procfile": b"#" * (MAX_FILE_BYTES + 1)}, "Procfile: larger than 2 MiB"),
     ],
     ids=range(8),
 )

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from quaestor_actors.cli.options import When
-from quaestor_actors.operations.periods import Period, moment_of, period_of
+from quaestor_actors.cli.options import TimeParamType
+from quaestor_actors.operations.periods import Period, build_period, parse_time
 
 NOW = datetime(2026, 12, 22, 10, 30)  # noqa: DTZ001 - by the clock of the machine that runs the test
 
@@ -50,11 +50,11 @@ def at(text: str) -> float:
     ],
 )
 def test__time__is_understood(text: str, meant: str) -> None:
-    assert moment_of(text, NOW).at == at(meant)
+    assert parse_time(text, NOW).at == at(meant)
 
 
 def test__seconds_since_the_epoch__are_understood() -> None:
-    assert moment_of("1766373300", NOW).at == datetime(2025, 12, 22, 3, 15, tzinfo=UTC).timestamp()
+    assert parse_time("1766373300", NOW).at == datetime(2025, 12, 22, 3, 15, tzinfo=UTC).timestamp()
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test__no_time__is_refused_with_the_forms(text: str) -> None:
     with pytest.raises(
         click.BadParameter, match=r"is no time; write 10m \(ago\), 03:15, yesterday, or 2026-12-22 03:15"
     ):
-        When().convert(text, None, None)
+        TimeParamType().convert(text, None, None)
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test__no_time__is_refused_with_the_forms(text: str) -> None:
     ],
 )
 def test__period__of_times_of_day(since: str, until: str, meant: tuple[str, str]) -> None:
-    found = period_of(moment_of(since, NOW), moment_of(until, NOW), NOW.timestamp())
+    found = build_period(parse_time(since, NOW), parse_time(until, NOW), NOW.timestamp())
     assert found == Period(since=at(meant[0]), until=at(meant[1]))
 
 
@@ -92,5 +92,5 @@ def test__period__of_times_of_day(since: str, until: str, meant: tuple[str, str]
 )
 def test__impossible_period__is_refused(since: str, until: str, message: str) -> None:
     with pytest.raises(ValueError, match="--since") as caught:
-        period_of(moment_of(since, NOW), moment_of(until, NOW), NOW.timestamp())
+        build_period(parse_time(since, NOW), parse_time(until, NOW), NOW.timestamp())
     assert str(caught.value) == message

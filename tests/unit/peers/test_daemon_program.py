@@ -44,7 +44,7 @@ NEEDS_CARE = "--backend-batch-interval=1000h"
 )
 def test__etcd_gets_what_its_version_knows(tmp_path: Path, version: str, check: str, is_careful: bool) -> None:  # noqa: FBT001
     etcd = install(tmp_path / "bin", version)
-    start = f"from quaestor_actors.peers.etcd_process import become; become({etcd!r}, ['--name=a'])"
+    start = f"from quaestor_actors.peers.etcd_process import exec_etcd; exec_etcd({etcd!r}, ['--name=a'])"
     environment = {**os.environ, "ETCD_DATA_DIR": "of another etcd"}
     found = subprocess.run([sys.executable, "-c", start], env=environment, capture_output=True, text=True, check=True)
     told = found.stdout.splitlines()
@@ -62,7 +62,7 @@ def test__sockets_of_a_killed_etcd_are_removed_and_nothing_else(tmp_path: Path) 
         "--listen-peer-urls",
         "unix://dead:2",
     ]
-    start = f"from quaestor_actors.peers.etcd_process import become; become('/bin/true', {arguments!r})"
+    start = f"from quaestor_actors.peers.etcd_process import exec_etcd; exec_etcd('/bin/true', {arguments!r})"
     for name in ("dead:1", "dead:2"):
         with socket.socket(socket.AF_UNIX) as dead:
             dead.bind(str(tmp_path / name))

@@ -18,33 +18,33 @@ from support.profiles import examples
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.cluster.errors import ChangesLostError
-from quaestor_actors.cluster.state_copy import Copy, Feed, Log
+from quaestor_actors.cluster.state_copy import ChangeFeed, StateCopy, StateFeed
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.session_state import Session
+from quaestor_actors.core.peers.session_state import PeersSession
 from quaestor_actors.core.store import Delete, Listing, Operation, Put, StoreUnavailableError, WatchBatch
 from quaestor_actors.peers import states
-from quaestor_actors.peers.own_etcd import SPEC
+from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
 from quaestor_actors.peers.stores import ChosenStore
 
 KEYS = ("apple", "pear", "plum", "fig", "lime")
-PREFIX = keys.state_prefix("shop", "stock")
+PREFIX = keys.build_state_prefix("shop", "stock")
 Entry = tuple[str, str | None, int]
 
 
 class Member:
     """A connection of the daemon, and the member's side of it."""
 
-    def __init__(self, number: int, feed: Feed) -> None:
+    def __init__(self, number: int, feed: StateFeed) -> None:
         self.number = number
         self.feed = feed
         self._room = asyncio.Event()
         self._room.set()
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         return self._room.is_set()
 
-    async def drained(self) -> None:
+    async def wait_until_writable(self) -> None:
         await self._room.wait()
 
     def send_line(self, line: bytes) -> None:
@@ -70,11 +70,11 @@ class World:
         self.faults = faults
         self.store = MemoryStore(clock=lambda: 0.0)
         self.journal: list[Entry] = []
-        self.members: list[Member] = []
+        self.list_members: list[Member] = []
         self.tasks: set[asyncio.Task[None]] = set()
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
-            store = ChosenStore(SPEC, is_own=True)
-            self.daemon = states.States(store, self, session=Session, trouble=lambda: "")
+            store = ChosenStore(OWN_ETCD_SPEC, is_own=True)
+            self.daemon = states.SharedStates(store, self, get_session=PeersSession, get_last_error=lambda: "")
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(coroutine)
@@ -92,7 +92,7 @@ class World:
         await self._travel()
         return await self.store.range(key)
 
-    async def pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
+    async def iter_pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
         del page_bytes
         listing = await self.store.range(prefix)
         for at in range(0, len(listing.entries), 2):
@@ -135,20 +135,20 @@ class World:
     async def join(self) -> None:
         """Have a member follow the state, or its changes."""
         revision = (await self.store.range(PREFIX)).revision
-        feed = Copy("stock", unsafe=True) if self.random.random() < 0.5 else Log("stock", revision)
-        self.members.append(Member(len(self.members), feed))
-        self.daemon.follow(self.members[-1], "shop", {**feed.fields, "id": 1})
+        feed = StateCopy("stock", unsafe=True) if self.random.random() < 0.5 else ChangeFeed("stock", revision)
+        self.list_members.append(Member(len(self.list_members), feed))
+        self.daemon.follow(self.list_members[-1], "shop", {**feed.fields, "id": 1})
 
     async def hang(self) -> None:
-        if self.members:
-            member = self.random.choice(self.members)
+        if self.list_members:
+            member = self.random.choice(self.list_members)
             member.hang()
             asyncio.get_running_loop().call_later(self.random.choice([0.1, 5.0]), member.go_on)
 
     async def leave(self) -> None:
-        if self.members:
-            member = self.members.pop()
-            self.daemon.lost(member)  # type: ignore[arg-type]
+        if self.list_members:
+            member = self.list_members.pop()
+            self.daemon.on_connection_lost(member)  # type: ignore[arg-type]
 
     async def compact(self) -> None:
         """Have etcd forget old changes."""
@@ -165,42 +165,42 @@ class World:
         await asyncio.sleep(20)
         entries = (await self.store.range(PREFIX)).entries
         present = {entry.key.removeprefix(PREFIX): (entry.value, entry.mod_revision) for entry in entries}
-        for member in self.members:
-            if isinstance(member.feed, Copy):
-                assert (dict(member.feed.whole()), member.feed.trouble) == (present, "")
-            elif isinstance(member.feed, Log):
+        for member in self.list_members:
+            if isinstance(member.feed, StateCopy):
+                assert (dict(member.feed.snapshot_entries()), member.feed.stale_reason) == (present, "")
+            elif isinstance(member.feed, ChangeFeed):
                 self.check(member.feed)
         for task in self.tasks:
             assert not task.done() or task.cancelled() or task.exception() is None
             task.cancel()
 
-    def check(self, log: Log) -> None:
+    def check(self, log: ChangeFeed) -> None:
         """Check that a log has each change once, up to one that etcd has forgotten."""
         since = log.fields["since"]
         expected = [(key, text) for key, text, revision in self.journal if revision > since]
-        found = [(each.key, None if each.is_deleted else str(each.value)) for each in log.changes()]
+        found = [(each.key, None if each.is_deleted else str(each.value)) for each in log.pop_changes()]
         assert found == expected[: len(found)]
         assert len(found) == len(expected) or log.answer is not None
 
 
 def test__state_whose_parts_are_sent_anew__has_nothing_of_the_first_ones() -> None:
-    copy = Copy("stock", unsafe=True)
+    copy = StateCopy("stock", unsafe=True)
     deleted, present = ({"key": key, "value": "1", "revision": 2} for key in ("apple", "fig"))
-    copy.take({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
-    copy.take({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
-    assert list(copy.whole()) == ["fig"]
+    copy.apply_part({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
+    copy.apply_part({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
+    assert list(copy.snapshot_entries()) == ["fig"]
 
 
 def test__changes_that_begin_at_a_compaction__count_as_lost_because_etcd_may_drop_a_deletion_there() -> None:
     async def story() -> None:
         world = World(Random(0), 0.0)
-        member = Member(0, Log("stock", await world.store.put(PREFIX + "fig", "1")))
+        member = Member(0, ChangeFeed("stock", await world.store.put(PREFIX + "fig", "1")))
         await world.store.delete(PREFIX + "fig")
         await world.compact()
         world.daemon.follow(member, "shop", {**member.feed.fields, "id": 1})
         await asyncio.sleep(1)
         with pytest.raises(ChangesLostError):
-            member.feed.outcome()
+            member.feed.unwrap_answer()
 
     jumping_loop.run(story())
 

@@ -17,10 +17,10 @@ from support import jumping_loop
 from support.profiles import examples
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
-from quaestor_actors.core.follower import Follower, Lease
+from quaestor_actors.core.follower import GrantedLease, KeyFollower
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.session_state import Local, Session
+from quaestor_actors.core.peers.peer import PeerRecord
+from quaestor_actors.core.peers.session_state import LocalMember, PeersSession
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import (
     Condition,
@@ -33,17 +33,17 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.peers import states
-from quaestor_actors.peers.own_etcd import SPEC
+from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
 from quaestor_actors.peers.stores import ChosenStore
 
 Answer = TypeVar("Answer")
 KEYS = ("apple", "pear")
-PREFIX = keys.state_prefix("shop", "stock")
-LOCAL = Local(
+PREFIX = keys.build_state_prefix("shop", "stock")
+LOCAL = LocalMember(
     group="shop",
-    peer=Peer(identifier="a", process=ProcessId(pid=1, start_ticks=1)),
+    peer=PeerRecord(identifier="a", process=ProcessId(pid=1, start_ticks=1)),
     value="",
-    heard_at=0.0,
+    last_heartbeat_at=0.0,
 )
 CONNECTION = Mock(number=1)
 LATE_S = (0.0, 0.3, 1.5, 4.0, 30.0)
@@ -73,7 +73,7 @@ class World:
     faults: float
     """The part of all requests that are not answered."""
     store: MemoryStore = field(default_factory=lambda: MemoryStore(clock=lambda: 0.0))
-    session: Session = field(default_factory=Session)
+    session: PeersSession = field(default_factory=PeersSession)
     writes: list[Write] = field(default_factory=list)
     effects: dict[int, list[int]] = field(default_factory=dict)
     """The revisions at which each write has taken effect."""
@@ -85,7 +85,7 @@ class World:
     late_requests: list[Callable[[], Awaitable[Outcome]]] = field(default_factory=list)
     holds_next: bool = False
     """Whether the next transaction that etcd would take joins `late_requests`, unanswered. Then etcd is full."""
-    daemon: states.States = field(init=False)
+    daemon: states.SharedStates = field(init=False)
 
     # The store as the daemon reaches it
 
@@ -137,17 +137,17 @@ class World:
     async def begin(self) -> None:
         """Start a daemon with a lease of its own, and a member that leads."""
         lease = (await self.store.grant(1e9)).lease
-        candidate = keys.candidate_key("shop", lease, "a")
+        candidate = keys.build_candidate_key("shop", lease, "a")
         self.token = await self.store.put(candidate, "a", lease=lease)
-        self.session = Session(follower=Follower(lease=Lease(number=lease, ends_at=1e9)))
+        self.session = PeersSession(follower=KeyFollower(lease=GrantedLease(number=lease, ends_at=1e9)))
 
     def start_daemon(self) -> None:
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
-            self.daemon = states.States(
-                ChosenStore(SPEC, is_own=self.random.random() < 0.5),
+            self.daemon = states.SharedStates(
+                ChosenStore(OWN_ETCD_SPEC, is_own=self.random.random() < 0.5),
                 loop=None,  # type: ignore[arg-type]
-                session=lambda: self.session,
-                trouble=lambda: "",
+                get_session=lambda: self.session,
+                get_last_error=lambda: "",
             )
 
     async def replace_daemon(self) -> None:
@@ -159,8 +159,8 @@ class World:
         assert self.session.lease is not None
         lease = self.session.lease.number
         with suppress(StoreError):
-            revision = await self.store.put(keys.daemon_key(lease), "", lease=lease)
-            self.session = Session(follower=self.session.follower, daemon_revision=revision)
+            revision = await self.store.put(keys.build_daemon_key(lease), "", lease=lease)
+            self.session = PeersSession(follower=self.session.follower, daemon_revision=revision)
         self.start_daemon()
 
     async def lose_lease(self) -> None:
@@ -169,7 +169,7 @@ class World:
         with suppress(StoreError):
             await self.store.revoke(self.session.lease.number)
         await asyncio.sleep(self.random.choice([0.0, 0.5, 2.0]))
-        self.session = Session()
+        self.session = PeersSession()
         await asyncio.sleep(self.random.choice([0.0, 0.1]))
         await self.begin()
 

@@ -17,7 +17,7 @@ from testbed.waiting import wait_until
 from unit.transport.tiny_system import COOKIE, TinySystem
 
 from quaestor_actors.transport import actor_system, settings
-from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.actor_system import ActorSystemConnection
 
 
 @pytest.fixture
@@ -48,9 +48,9 @@ def tiny_system(tmp_path: Path) -> Iterator[TinySystem]:
 
 
 @pytest.fixture
-def connection(tiny_system: TinySystem) -> Iterator[Connection]:
+def connection(tiny_system: TinySystem) -> Iterator[ActorSystemConnection]:
     """Yield a connection to the tiny system."""
     settings.configure(cookie=COOKIE)
-    attached = Connection(actor_system.attach(tiny_system.admin_port))
+    attached = ActorSystemConnection(actor_system.attach(tiny_system.admin_port))
     yield attached
     attached.close()

@@ -12,7 +12,7 @@ from thespian.system.messages.convention import ConventionRegister
 from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.transport import convention
-from quaestor_actors.transport.convention import Convention, capabilities_of
+from quaestor_actors.transport.convention import Convention, build_capabilities
 
 OWN, PEER = (TCPTransport.getAddressFromString(f"127.0.0.{number}:7071") for number in (1, 2))
 HANDLER = TCPTransport.getAddressFromString("127.0.0.1:9")
@@ -35,7 +35,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
 def alone(clock: Clock) -> Convention:  # noqa: ARG001 - it starts at a known time
     """Return a host that knows one other."""
     made = Convention(
-        OWN, capabilities_of(peers=("127.0.0.2:7071",), start="1", host="a1"), _Nothing(), lambda _: [None]
+        OWN, build_capabilities(peers=("127.0.0.2:7071",), start_id="1", host="a1"), _Nothing(), lambda _: [None]
     )
     made.setup_convention(activation=True)
     made.add_notification_handler(HANDLER)
@@ -49,7 +49,7 @@ class _Nothing:
 
 
 def greet(host: Convention, start: str = "2") -> list[Any]:
-    capabilities = capabilities_of(peers=(), start=start, host="a2")
+    capabilities = build_capabilities(peers=(), start_id=start, host="a2")
     return host.got_convention_register(ConventionRegister(PEER, capabilities, False))  # noqa: FBT003 - Thespian's signature
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
@@ -23,8 +23,8 @@ def run_cluster(base: Path, name: str) -> Path:
     """Write the files of a running cluster; its actor system is this process."""
     directory = base / name
     directory.mkdir()
-    (directory / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {start_ticks(os.getpid())}")
-    (directory / runtime_directory.SYSTEM_NAME).write_bytes(runtime_directory.system_text(RECORD))
+    (directory / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {read_start_ticks(os.getpid())}")
+    (directory / runtime_directory.SYSTEM_FILE_NAME).write_bytes(runtime_directory.serialize_system_record(RECORD))
     return directory
 
 
@@ -57,8 +57,8 @@ def test__balancer_beside_one_cluster__the_cluster_is_meant(tmp_path: Path) -> N
 def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: Path) -> None:
     messages: list[str] = []
     directory = tmp_path / "demo"
-    lock = LauncherLock(runtime_directory.make_private(directory), "demo")
-    files = RuntimeFiles(directory, messages.append, folders=(directory,), lock=lock)
+    lock = LauncherLock(runtime_directory.make_private_directory(directory), "demo")
+    files = RuntimeFiles(directory, messages.append, directories=(directory,), lock=lock)
     shutil.rmtree(directory)
     directory.write_text("in the way")
     files.publish(RECORD)
@@ -69,7 +69,7 @@ def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: 
     directory.unlink()
 
     def is_there() -> bool:
-        files.keep()
+        files.restore_if_due()
         return runtime_directory.read_system_record(directory) == RECORD
 
     wait_until(is_there, what="the record")

@@ -27,7 +27,7 @@ def test__actor_system_does_not_answer_in_time__is_ended(tmp_path: Path, monkeyp
     def start_system(_port: int, **_others: object) -> NoReturn:
         pid = os.fork()
         if pid == 0:
-            record.sign_in()
+            record.register_as_admin()
             signal.pause()
             os._exit(0)
         started.append(psutil.Process(pid))

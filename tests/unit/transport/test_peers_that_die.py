@@ -20,7 +20,7 @@ from unit.transport.tiny_actors import AskCounts, AskPids, Count, Counts, Echo, 
 from unit.transport.tiny_system import TinySystem
 
 from quaestor_actors.transport import transport
-from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.transport import SealedTCPTransport
 
 LONG = timedelta(seconds=30)
@@ -41,7 +41,7 @@ class Peer:
     def __init__(self) -> None:
         self._process = subprocess.Popen([sys.executable, "-c", LISTENER], stdout=subprocess.PIPE, text=True)
         assert self._process.stdout is not None
-        self.address = Connection.address_of(f"127.0.0.1:{int(self._process.stdout.readline())}")
+        self.address = ActorSystemConnection.parse_address(f"127.0.0.1:{int(self._process.stdout.readline())}")
 
     def die(self) -> None:
         assert self._process.stdout is not None
@@ -63,7 +63,7 @@ def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(systemBase, "MAX_TELL_PERIOD", LONG)
 
 
-def learns_the_fate(connection: Connection, peer: Peer) -> bool:
+def learns_the_fate(connection: ActorSystemConnection, peer: Peer) -> bool:
     """Send a message; return whether the sender learns its fate in time."""
     give_up_at = time.monotonic() + LONG.total_seconds()
     connection.send(peer.address, "lost")
@@ -84,7 +84,7 @@ def die_when_connected(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("patience")
 def test__peer_dies_between_connection_and_message__sender_does_not_wait_for_it(
-    peer: Peer, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    peer: Peer, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     die_when_connected(peer, monkeypatch)
     assert learns_the_fate(connection, peer)
@@ -92,7 +92,7 @@ def test__peer_dies_between_connection_and_message__sender_does_not_wait_for_it(
 
 @pytest.mark.usefixtures("patience")
 def test__sender_stands_still_while_a_retry_becomes_due__still_retries(
-    peer: Peer, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    peer: Peer, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     die_when_connected(peer, monkeypatch)
     look = SealedTCPTransport._processIntentTimeouts
@@ -103,7 +103,7 @@ def test__sender_stands_still_while_a_retry_becomes_due__still_retries(
         if self._waitingTransmits and not stood_still:
             stood_still.append(True)
             # The test needs time to pass here.
-            time.sleep(transport.RETRY_PERIOD.total_seconds())
+            time.sleep(transport.RETRY_DELAY_STEP.total_seconds())
 
     monkeypatch.setattr(SealedTCPTransport, "_processIntentTimeouts", look_and_stand_still)
     assert learns_the_fate(connection, peer)
@@ -112,7 +112,7 @@ def test__sender_stands_still_while_a_retry_becomes_due__still_retries(
 
 @pytest.mark.usefixtures("patience")
 def test__peer_dies_before_it_acknowledges__sender_does_not_wait_for_it(
-    peer: Peer, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    peer: Peer, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     proceed = SealedTCPTransport._next_XMIT_3
 
@@ -142,26 +142,26 @@ def cut_next_connection(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
 
 
 def test__peer_closes_one_connection__message_arrives_by_the_next(
-    tiny_system: TinySystem, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    tiny_system: TinySystem, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cut = cut_next_connection(monkeypatch)
-    address = connection.address_of(tiny_system.parent_address)
+    address = connection.parse_address(tiny_system.parent_address)
     connection.send(address, Echo("again"))
     assert cut
     assert connection.receive(10) == Echo("again")
 
 
 def test__peer_closes_one_connection__later_messages_do_not_overtake(
-    tiny_system: TinySystem, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    tiny_system: TinySystem, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    address = connection.address_of(tiny_system.parent_address)
+    address = connection.parse_address(tiny_system.parent_address)
     connection.send(address, Count(0))
     cut = cut_next_connection(monkeypatch)
     # This message uses the connection of the one before. It waits for its next attempt when the others are sent.
-    connection.begin_to_send(address, Count(1))
+    connection.start_send(address, Count(1))
     assert cut
-    connection.begin_to_send(address, Count(2))
-    connection.begin_to_send(address, Count(3))
+    connection.start_send(address, Count(2))
+    connection.start_send(address, Count(3))
     answer = connection.ask(address, AskCounts(), timeout_s=10, match=lambda message: isinstance(message, Counts))
     assert answer == Counts((0, 1, 2, 3))
 
@@ -170,7 +170,7 @@ def test__attempts_fail__retries_come_after_growing_pauses() -> None:
     intent = TransmitIntent(None, "lost")
     pauses = []
     for _ in range(3):
-        transport.retry_soon(intent)
+        transport.shorten_retry_delay(intent)
         assert intent.retry()
         pauses.append(intent._retryTime.duration / timedelta(milliseconds=1))
     assert pauses == [10, 500, 750]
@@ -180,8 +180,8 @@ def test__idle_connection_to_the_same_target__makes_no_message_due() -> None:
     assert not TransmitIntent(None, "waits for its acknowledgement on another one").timeToRetry(socketAvail=True)
 
 
-def test__peer_dies__all_messages_that_wait_for_it_fail_at_once(peer: Peer, connection: Connection) -> None:
-    failed = [connection.begin_to_send(peer.address, number) for number in range(5)]
+def test__peer_dies__all_messages_that_wait_for_it_fail_at_once(peer: Peer, connection: ActorSystemConnection) -> None:
+    failed = [connection.start_send(peer.address, number) for number in range(5)]
     connection.receive(0.1)
     assert not any(each() for each in failed)
     peer.die()
@@ -191,8 +191,10 @@ def test__peer_dies__all_messages_that_wait_for_it_fail_at_once(peer: Peer, conn
     assert all(each() for each in failed)
 
 
-def test__message_expires_behind_another_one__is_given_up_in_time(peer: Peer, connection: Connection) -> None:
-    first_failed = connection.begin_to_send(peer.address, "waiting")
+def test__message_expires_behind_another_one__is_given_up_in_time(
+    peer: Peer, connection: ActorSystemConnection
+) -> None:
+    first_failed = connection.start_send(peer.address, "waiting")
     failed: list[object] = []
     intent = TransmitIntent(
         peer.address, "too late", onError=lambda _, each: failed.append(each), maxPeriod=timedelta(milliseconds=50)
@@ -206,12 +208,12 @@ def test__message_expires_behind_another_one__is_given_up_in_time(peer: Peer, co
 
 
 def test__peer_is_silent__messages_to_it_do_not_block_others(
-    peer: Peer, tiny_system: TinySystem, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    peer: Peer, tiny_system: TinySystem, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for number in range(200):
-        connection.begin_to_send(peer.address, number)
-    address = connection.address_of(tiny_system.parent_address)
-    connection.begin_to_send(address, Echo("meanwhile"))
+        connection.start_send(peer.address, number)
+    address = connection.parse_address(tiny_system.parent_address)
+    connection.start_send(address, Echo("meanwhile"))
     assert connection.receive(10) == Echo("meanwhile")
     look = SealedTCPTransport._processIntentTimeouts
     looks: list[bool] = []
@@ -227,12 +229,12 @@ def test__peer_is_silent__messages_to_it_do_not_block_others(
 
 
 def test__actor_ends_while_its_last_messages_wait__ignores_readable_descriptors(
-    peer: Peer, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    peer: Peer, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     readable, writable = os.pipe()
     os.write(writable, b"for an actor that no longer reads")
     sending = connection._base.transport
-    connection.begin_to_send(peer.address, "the last message")
+    connection.start_send(peer.address, "the last message")
     sending.set_watch([readable])
     sending.abort_run(drain=True)
     look = SealedTCPTransport._processIntentTimeouts
@@ -251,9 +253,9 @@ def test__actor_ends_while_its_last_messages_wait__ignores_readable_descriptors(
 
 @pytest.mark.long
 def test__actor_hangs__sender_goes_on_and_the_message_arrives_later(
-    tiny_system: TinySystem, connection: Connection
+    tiny_system: TinySystem, connection: ActorSystemConnection
 ) -> None:
-    address = connection.address_of(tiny_system.parent_address)
+    address = connection.parse_address(tiny_system.parent_address)
     pids = connection.ask(address, AskPids(), timeout_s=10, match=lambda message: isinstance(message, Pids))
     os.kill(pids.own, signal.SIGSTOP)
     try:

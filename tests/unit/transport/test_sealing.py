@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.transport import sealing
-from quaestor_actors.transport.sealing import EpochClock, Kind, LateFrameError, RejectedFrameError, Sealer
+from quaestor_actors.transport.sealing import EpochClock, FrameKind, LateFrameError, RejectedFrameError, Sealer
 
 COOKIE = bytes(range(32))
 ME = b"127.0.0.1:1900"
@@ -27,17 +27,17 @@ def pair(clock: Clock) -> tuple[Sealer, Sealer]:
     return Sealer(COOKIE, clock), Sealer(COOKIE, clock)
 
 
-@given(payload=st.binary(max_size=2000), kind=st.sampled_from(Kind))
-def test__sealed_frame__opens_at_its_destination(payload: bytes, kind: Kind) -> None:
+@given(payload=st.binary(max_size=2000), kind=st.sampled_from(FrameKind))
+def test__sealed_frame__opens_at_its_destination(payload: bytes, kind: FrameKind) -> None:
     sender, receiver = pair(Clock())
     opened = receiver.open(sender.seal(kind, payload, ME), ME)
-    assert (opened.kind, opened.payload, opened.is_repeated) == (kind, payload, False)
+    assert (opened.kind, opened.payload, opened.is_duplicate) == (kind, payload, False)
 
 
 @given(data=st.data())
 def test__any_altered_bit__is_rejected(data: st.DataObject) -> None:
     sender, receiver = pair(Clock())
-    frame = bytearray(sender.seal(Kind.DATA, b"payload", ME))
+    frame = bytearray(sender.seal(FrameKind.DATA, b"payload", ME))
     position = data.draw(st.integers(min_value=0, max_value=len(frame) * 8 - 1))
     frame[position // 8] ^= 1 << position % 8
     with pytest.raises(RejectedFrameError):
@@ -52,7 +52,7 @@ def test__junk__is_rejected(junk: bytes) -> None:
 
 def test__another_cookie__is_rejected() -> None:
     clock = Clock()
-    frame = Sealer(bytes(32), clock).seal(Kind.DATA, b"", ME)
+    frame = Sealer(bytes(32), clock).seal(FrameKind.DATA, b"", ME)
     with pytest.raises(RejectedFrameError):
         Sealer(COOKIE, clock).open(frame, ME)
 
@@ -60,38 +60,38 @@ def test__another_cookie__is_rejected() -> None:
 def test__another_destination__is_rejected() -> None:
     sender, receiver = pair(Clock())
     with pytest.raises(RejectedFrameError):
-        receiver.open(sender.seal(Kind.DATA, b"", b"127.0.0.1:1901"), ME)
+        receiver.open(sender.seal(FrameKind.DATA, b"", b"127.0.0.1:1901"), ME)
 
 
 def test__the_same_frame_again__is_marked_as_repeated() -> None:
     sender, receiver = pair(Clock())
-    frame = sender.seal(Kind.DATA, b"once", ME)
-    assert not receiver.open(frame, ME).is_repeated
-    assert receiver.open(frame, ME).is_repeated
+    frame = sender.seal(FrameKind.DATA, b"once", ME)
+    assert not receiver.open(frame, ME).is_duplicate
+    assert receiver.open(frame, ME).is_duplicate
 
 
 def test__frames_out_of_order__each_counts_once() -> None:
     sender, receiver = pair(Clock())
-    frames = [sender.seal(Kind.DATA, b"", ME) for _ in range(100)]
+    frames = [sender.seal(FrameKind.DATA, b"", ME) for _ in range(100)]
     for frame in reversed(frames):
-        assert not receiver.open(frame, ME).is_repeated
+        assert not receiver.open(frame, ME).is_duplicate
     for frame in frames:
-        assert receiver.open(frame, ME).is_repeated
+        assert receiver.open(frame, ME).is_duplicate
 
 
 def test__a_frame_behind_the_window__counts_as_seen() -> None:
     sender, receiver = pair(Clock())
-    first = sender.seal(Kind.DATA, b"", ME)
-    for _ in range(sealing.WINDOW):
-        latest = sender.seal(Kind.DATA, b"", ME)
+    first = sender.seal(FrameKind.DATA, b"", ME)
+    for _ in range(sealing.REPLAY_WINDOW):
+        latest = sender.seal(FrameKind.DATA, b"", ME)
     receiver.open(latest, ME)
-    assert receiver.open(first, ME).is_repeated
+    assert receiver.open(first, ME).is_duplicate
 
 
 def test__an_old_frame__is_rejected() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
-    frame = sender.seal(Kind.DATA, b"", ME)
+    frame = sender.seal(FrameKind.DATA, b"", ME)
     clock.now += sealing.MAX_AGE_S + 1
     with pytest.raises(RejectedFrameError):
         receiver.open(frame, ME)
@@ -99,7 +99,7 @@ def test__an_old_frame__is_rejected() -> None:
 
 def test__a_frame_from_before_the_receiver_started__is_rejected() -> None:
     clock = Clock()
-    frame = Sealer(COOKIE, clock).seal(Kind.DATA, b"", ME)
+    frame = Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME)
     clock.now += sealing.CLOCK_SKEW_S + 1
     successor = Sealer(COOKIE, clock)
     with pytest.raises(RejectedFrameError):
@@ -110,7 +110,7 @@ def test__a_frame_from_the_future__is_rejected() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
     clock.now += 60
-    frame = sender.seal(Kind.DATA, b"", ME)
+    frame = sender.seal(FrameKind.DATA, b"", ME)
     clock.now -= 60
     with pytest.raises(RejectedFrameError):
         receiver.open(frame, ME)
@@ -120,40 +120,40 @@ def test__many_senders__are_forgotten_in_time_and_number() -> None:
     clock = Clock()
     receiver = Sealer(COOKIE, clock)
     for _ in range(sealing.MAX_SENDERS + 10):
-        receiver.open(Sealer(COOKIE, clock).seal(Kind.DATA, b"", ME), ME)
-    assert len(receiver._seen) <= sealing.MAX_SENDERS
+        receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
+    assert len(receiver._windows_by_sender) <= sealing.MAX_SENDERS
     clock.now += sealing.MAX_AGE_S + 2
-    receiver.open(Sealer(COOKIE, clock).seal(Kind.DATA, b"", ME), ME)
-    assert len(receiver._seen) == 1
+    receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
+    assert len(receiver._windows_by_sender) == 1
 
 
 def test__frames_of_any_senders__have_their_own_nonces_and_each_counts() -> None:
     clock = Clock()
     receiver = Sealer(COOKIE, clock)
-    frames = [sender.seal(Kind.DATA, b"", ME) for sender in pair(clock) for _ in range(2)]
+    frames = [sender.seal(FrameKind.DATA, b"", ME) for sender in pair(clock) for _ in range(2)]
     assert len({frame[1 : 1 + sealing.NONCE_BYTES] for frame in frames}) == 4
-    assert [receiver.open(frame, ME).is_repeated for frame in frames] == [False] * 4
+    assert [receiver.open(frame, ME).is_duplicate for frame in frames] == [False] * 4
 
 
 def test__a_sender__is_remembered_while_its_last_frame_is_fresh() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
     for _ in range(2):
-        frame = sender.seal(Kind.DATA, b"", ME)
+        frame = sender.seal(FrameKind.DATA, b"", ME)
         receiver.open(frame, ME)
         clock.now += sealing.MAX_AGE_S - 1
     # A new sender makes the receiver forget silent ones.
-    receiver.open(Sealer(COOKIE, clock).seal(Kind.DATA, b"", ME), ME)
-    assert receiver.open(frame, ME).is_repeated
+    receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
+    assert receiver.open(frame, ME).is_duplicate
 
 
 def test__an_old_message_with_the_awaited_tag__does_not_pass_as_an_answer() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
-    frame = sender.seal(Kind.DATA, b"tag", ME)
+    frame = sender.seal(FrameKind.DATA, b"tag", ME)
     clock.now += sealing.MAX_AGE_S + 1
     with pytest.raises(LateFrameError):
-        receiver.open(frame, ME, awaited=b"tag")
+        receiver.open(frame, ME, awaited_tag=b"tag")
 
 
 def test__epoch_clock__follows_the_wall_clock_and_never_goes_back() -> None:
@@ -179,37 +179,37 @@ def test__sender_with_another_clock__learns_the_time_and_is_accepted(ahead_s: fl
     here, there = Clock(), Clock()
     there.now += ahead_s
     sender, receiver = Sealer(COOKIE, there), Sealer(COOKIE, here)
-    frame = sender.seal(Kind.DATA, b"news", ME)
-    refusal = receiver.refuse(late(receiver, frame), b"sender")
-    sender.learn(sender.open(refusal, b"sender", awaited=frame[-sealing.TAG_BYTES :]), ME)
-    opened = receiver.open(sender.seal(Kind.DATA, b"news", ME), ME)
-    assert (opened.payload, opened.is_repeated) == (b"news", False)
+    frame = sender.seal(FrameKind.DATA, b"news", ME)
+    refusal = receiver.seal_late_answer(late(receiver, frame), b"sender")
+    sender.learn_clock_offset(sender.open(refusal, b"sender", awaited_tag=frame[-sealing.TAG_BYTES :]), ME)
+    opened = receiver.open(sender.seal(FrameKind.DATA, b"news", ME), ME)
+    assert (opened.payload, opened.is_duplicate) == (b"news", False)
 
 
 def test__answer__is_fresh_by_the_clock_of_the_sender() -> None:
     here, there = Clock(), Clock()
     there.now += sealing.CLOCK_SKEW_S - 0.1
     sender, receiver = Sealer(COOKIE, there), Sealer(COOKIE, here)
-    opened = receiver.open(sender.seal(Kind.DATA, b"", ME), ME)
+    opened = receiver.open(sender.seal(FrameKind.DATA, b"", ME), ME)
     here.now -= 3600
-    assert sender.open(receiver.answer(Kind.ACK, opened, b"sender"), b"sender").kind is Kind.ACK
+    assert sender.open(receiver.seal_answer(FrameKind.ACK, opened, b"sender"), b"sender").kind is FrameKind.ACK
 
 
 def test__refusal_of_another_frame__is_late_itself() -> None:
     here, there = Clock(), Clock()
     there.now += 3600
     sender, receiver = Sealer(COOKIE, there), Sealer(COOKIE, here)
-    recorded = receiver.refuse(late(receiver, sender.seal(Kind.DATA, b"", ME)), b"sender")
-    awaited = sender.seal(Kind.DATA, b"", ME)[-sealing.TAG_BYTES :]
+    recorded = receiver.seal_late_answer(late(receiver, sender.seal(FrameKind.DATA, b"", ME)), b"sender")
+    awaited = sender.seal(FrameKind.DATA, b"", ME)[-sealing.TAG_BYTES :]
     with pytest.raises(LateFrameError):
-        sender.open(recorded, b"sender", awaited=awaited)
+        sender.open(recorded, b"sender", awaited_tag=awaited)
 
 
 def test__clocks_of_many_destinations__are_forgotten_in_number() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
     clock.now += 3600
-    for number in range(sealing.MAX_DIFFERENCES + 10):
-        opened = receiver.open(sender.seal(Kind.LATE, b"", ME), ME)
-        sender.learn(opened, str(number).encode())
-    assert len(sender._differences) == sealing.MAX_DIFFERENCES
+    for number in range(sealing.MAX_CLOCK_OFFSETS + 10):
+        opened = receiver.open(sender.seal(FrameKind.LATE, b"", ME), ME)
+        sender.learn_clock_offset(opened, str(number).encode())
+    assert len(sender._clock_offsets) == sealing.MAX_CLOCK_OFFSETS

@@ -19,31 +19,31 @@ from unit.transport.tiny_system import COOKIE, TinySystem
 
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.transport import actor_system, settings, transport, wire
-from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.sealing import EpochClock, Sealer
 
 
-def pids_of(tiny_system: TinySystem, connection: Connection) -> Pids:
-    address = connection.address_of(tiny_system.parent_address)
+def pids_of(tiny_system: TinySystem, connection: ActorSystemConnection) -> Pids:
+    address = connection.parse_address(tiny_system.parent_address)
     return connection.ask(address, AskPids(), timeout_s=10, match=lambda m: isinstance(m, Pids))
 
 
-def echoes(tiny_system: TinySystem, connection: Connection, text: str) -> bool:
-    address = connection.address_of(tiny_system.parent_address)
+def echoes(tiny_system: TinySystem, connection: ActorSystemConnection, text: str) -> bool:
+    address = connection.parse_address(tiny_system.parent_address)
     return connection.ask(address, Echo(text), timeout_s=10, match=lambda m: m == Echo(text)) is not None
 
 
-def system_processes(tiny_system: TinySystem, connection: Connection) -> list[psutil.Process]:
+def system_processes(tiny_system: TinySystem, connection: ActorSystemConnection) -> list[psutil.Process]:
     admin = psutil.Process(tiny_system.admin_pid)
     pids_of(tiny_system, connection)
     return [admin, *admin.children(recursive=True)]
 
 
-def test__messages__go_both_ways(tiny_system: TinySystem, connection: Connection) -> None:
+def test__messages__go_both_ways(tiny_system: TinySystem, connection: ActorSystemConnection) -> None:
     assert all(echoes(tiny_system, connection, str(number)) for number in range(50))
 
 
-def test__a_large_message__arrives(tiny_system: TinySystem, connection: Connection) -> None:
+def test__a_large_message__arrives(tiny_system: TinySystem, connection: ActorSystemConnection) -> None:
     assert echoes(tiny_system, connection, "x" * 2_000_000)
 
 
@@ -54,7 +54,7 @@ def test__process_whose_wall_clock_differs__gets_answers(
     clock = EpochClock(lambda: time.time() + ahead_s)
     monkeypatch.setattr(transport, "Sealer", partial(Sealer, clock=clock))
     settings.configure(cookie=COOKIE)
-    connection = Connection(actor_system.attach(tiny_system.admin_port))
+    connection = ActorSystemConnection(actor_system.attach(tiny_system.admin_port))
     try:
         assert all(echoes(tiny_system, connection, str(number)) for number in range(5))
     finally:
@@ -62,26 +62,26 @@ def test__process_whose_wall_clock_differs__gets_answers(
 
 
 def test__a_watched_descriptor__wakes_its_actor(
-    tiny_system: TinySystem, connection: Connection, tmp_path: Path
+    tiny_system: TinySystem, connection: ActorSystemConnection, tmp_path: Path
 ) -> None:
     fifo = tmp_path / "fifo"
     os.mkfifo(fifo)
-    address = connection.address_of(tiny_system.parent_address)
+    address = connection.parse_address(tiny_system.parent_address)
     connection.send(address, WatchFifo(str(fifo)))
     fifo.write_bytes(b"news")
     assert connection.receive(10) == FifoReady(b"news")
 
 
 def test__actor_that_fails_before_its_first_message__the_reason_is_in_the_log(
-    tiny_system: TinySystem, connection: Connection
+    tiny_system: TinySystem, connection: ActorSystemConnection
 ) -> None:
-    connection.create(BornDead)
+    connection.create_actor(BornDead)
     log = tiny_system.directory / "system.log"
     wait_until(lambda: "RuntimeError: there is no sensor" in log.read_text(), what="the reason")
     assert echoes(tiny_system, connection, "and the others go on")
 
 
-def test__every_listening_socket__is_on_loopback(tiny_system: TinySystem, connection: Connection) -> None:
+def test__every_listening_socket__is_on_loopback(tiny_system: TinySystem, connection: ActorSystemConnection) -> None:
     sockets = [
         listening.laddr.ip
         for process in system_processes(tiny_system, connection)
@@ -93,13 +93,15 @@ def test__every_listening_socket__is_on_loopback(tiny_system: TinySystem, connec
 
 
 @pytest.mark.long
-def test__a_killed_parent__takes_its_child_with_it(tiny_system: TinySystem, connection: Connection) -> None:
+def test__a_killed_parent__takes_its_child_with_it(tiny_system: TinySystem, connection: ActorSystemConnection) -> None:
     pids = pids_of(tiny_system, connection)
     os.kill(pids.own, signal.SIGKILL)
     wait_until(lambda: not psutil.pid_exists(pids.child), timeout_s=5, what="the child actor to end")
 
 
-def test__a_killed_admin__takes_everything_and_frees_its_port(tiny_system: TinySystem, connection: Connection) -> None:
+def test__a_killed_admin__takes_everything_and_frees_its_port(
+    tiny_system: TinySystem, connection: ActorSystemConnection
+) -> None:
     processes = system_processes(tiny_system, connection)
     os.kill(tiny_system.admin_pid, signal.SIGKILL)
     wait_until(lambda: not any(map(is_alive, processes)), timeout_s=5, what="all actors to end")
@@ -128,7 +130,7 @@ def test__attach_without_a_system__raises_and_starts_none() -> None:
 
 
 def test__hostile_frames__are_never_unpickled_and_do_no_harm(
-    tiny_system: TinySystem, connection: Connection, tmp_path: Path
+    tiny_system: TinySystem, connection: ActorSystemConnection, tmp_path: Path
 ) -> None:
     canary = tmp_path / "canary"
     ports = {
@@ -146,10 +148,10 @@ def test__hostile_frames__are_never_unpickled_and_do_no_harm(
 
 
 def test__names_of_classes__are_short_after_the_first_answer(
-    tiny_system: TinySystem, connection: Connection, monkeypatch: pytest.MonkeyPatch
+    tiny_system: TinySystem, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     versions = []
     dumps = wire.dumps
     monkeypatch.setattr(wire, "dumps", lambda message, version: versions.append(version) or dumps(message, version))
     assert all(echoes(tiny_system, connection, str(number)) for number in range(3))
-    assert versions == [wire.UNHEARD, 3, 3]
+    assert versions == [wire.UNKNOWN_VERSION, 3, 3]

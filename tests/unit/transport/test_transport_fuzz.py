@@ -22,10 +22,10 @@ from testbed.waiting import wait_until
 from unit.transport.tiny_actors import AskCounts, AskPids, Count, Counts, Echo, Pids
 from unit.transport.tiny_system import COOKIE, TinySystem
 
-from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import Kind, RejectedFrameError, Sealer
-from quaestor_actors.transport.transport import MAX_UNFINISHED, SealedTCPTransport
+from quaestor_actors.transport.sealing import FrameKind, RejectedFrameError, Sealer
+from quaestor_actors.transport.transport import MAX_UNFINISHED_CONNECTIONS, SealedTCPTransport
 
 GONE = b"127.0.0.1:9"
 
@@ -36,9 +36,9 @@ FORGED = st.lists(st.tuples(st.sampled_from(sorted(FORGERIES)), SEEDS), min_size
 class Target:
     """The test's own actor system, which gets the forged frames."""
 
-    def __init__(self, system: TinySystem, connection: Connection) -> None:
+    def __init__(self, system: TinySystem, connection: ActorSystemConnection) -> None:
         self._connection = connection
-        self._parent = connection.address_of(system.parent_address)
+        self._parent = connection.parse_address(system.parent_address)
         self.pids = self._ask_pids()
         admin = psutil.Process(system.admin_pid)
         self.processes = [admin, *admin.children(recursive=True)]
@@ -66,8 +66,8 @@ class Target:
 
     def sealed(self, sealer: Sealer, message: object) -> bytes:
         """Return a genuine message to the actor as it goes on the wire. Its sender has ended."""
-        content = pickle.dumps((self._connection.address_of(GONE.decode()), message))
-        return to_wire(sealer.seal(Kind.DATA, GONE + b" " + content, self.name))
+        content = pickle.dumps((self._connection.parse_address(GONE.decode()), message))
+        return to_wire(sealer.seal(FrameKind.DATA, GONE + b" " + content, self.name))
 
     @property
     def port(self) -> int:
@@ -88,7 +88,7 @@ class Target:
 
 
 @pytest.fixture
-def target(tiny_system: TinySystem, connection: Connection) -> Target:
+def target(tiny_system: TinySystem, connection: ActorSystemConnection) -> Target:
     return Target(tiny_system, connection)
 
 
@@ -143,7 +143,7 @@ def test__genuine_frames_many_times__count_once_each(target: Target) -> None:
             for at in order:
                 peer.sendall(frames[at])
                 # Each frame gets an answer, also a repeated one.
-                assert Sealer(COOKIE).open(peer.recv(4096).partition(b">")[2], GONE).kind is Kind.ACK
+                assert Sealer(COOKIE).open(peer.recv(4096).partition(b">")[2], GONE).kind is FrameKind.ACK
         assert target.counts()[before:] == [messages[at].number for at in dict.fromkeys(order)]
 
     check()
@@ -163,7 +163,7 @@ def test__many_half_open_connections__do_not_block_others(target: Target) -> Non
         peers[-1].sendall(target.sealed(Sealer(COOKIE), Count(1)))
         assert peers[-1].recv(1)
         # Some connections between the actors may have opened, too.
-        assert sum(target.descriptors()) <= before + MAX_UNFINISHED + 10
+        assert sum(target.descriptors()) <= before + MAX_UNFINISHED_CONNECTIONS + 10
     finally:
         for peer in peers:
             peer.close()
@@ -198,10 +198,10 @@ def test__genuine_message_of_an_unknown_class__is_refused_and_the_actor_lives(ta
     with socket.socket() as me, socket.create_connection(("127.0.0.1", target.port), timeout=5) as peer:
         me.bind(("127.0.0.1", 0))
         name = f"127.0.0.1:{me.getsockname()[1]}".encode()
-        peer.sendall(to_wire(Sealer(COOKIE).seal(Kind.DATA, name + b" " + content, target.name)))
+        peer.sendall(to_wire(Sealer(COOKIE).seal(FrameKind.DATA, name + b" " + content, target.name)))
         # The sender learns of it at once. Otherwise it would try again for minutes.
         answer = peer.recv(4096)
-    assert Sealer(COOKIE).open(answer.partition(b">")[2], name).kind is Kind.NAK
+    assert Sealer(COOKIE).open(answer.partition(b">")[2], name).kind is FrameKind.NAK
     target.check_alive()
 
 
@@ -212,8 +212,8 @@ class Strange:
         return getattr, (Echo, "nothing of that name")
 
 
-def test__message_of_an_unknown_class__fails_at_once(target: Target, connection: Connection) -> None:
-    address = connection.address_of(target.name.decode())
+def test__message_of_an_unknown_class__fails_at_once(target: Target, connection: ActorSystemConnection) -> None:
+    address = connection.parse_address(target.name.decode())
     assert connection.ask(address, Strange(), timeout_s=0.1, match=lambda _: True) is None
     target.check_alive()
 
@@ -228,8 +228,8 @@ def test__frame_of_an_unknown_kind__is_rejected() -> None:
 def test__first_frame_with_a_huge_counter__takes_little_memory() -> None:
     sender, receiver = Sealer(COOKIE), Sealer(COOKIE)
     sender._counter = 2**50
-    frames = [sender.seal(Kind.DATA, b"", b"me") for _ in range(3)]
-    assert [receiver.open(frame, b"me").is_repeated for frame in (frames[2], frames[0], frames[2])] == [
+    frames = [sender.seal(FrameKind.DATA, b"", b"me") for _ in range(3)]
+    assert [receiver.open(frame, b"me").is_duplicate for frame in (frames[2], frames[0], frames[2])] == [
         False,
         False,
         True,
@@ -247,4 +247,4 @@ def test__sender_that_never_reads_its_acknowledgements__does_not_end_the_receive
         ours.settimeout(0)
         with pytest.raises(BlockingIOError):
             fill(ours)
-        SealedTCPTransport._answer(SimpleNamespace(), ours, b"frame")
+        SealedTCPTransport._send_answer(SimpleNamespace(), ours, b"frame")

@@ -27,20 +27,20 @@ from quaestor_actors.actors.messages import records as records_messages
 from quaestor_actors.actors.messages import status as status_messages
 from quaestor_actors.actors.messages import user_actor as user_actor_messages
 from quaestor_actors.actors.messages import view
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.launcher import Step
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.adapters.output.member_output import OutputPosition
-from quaestor_actors.core import crossing
-from quaestor_actors.core.changes.plan import Plan
+from quaestor_actors.core import wire_message
+from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.scaling import Unscalable
-from quaestor_actors.core.crossing import Crossing, restored, trouble_with
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
-from quaestor_actors.core.job.record import Run
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.job.record import JobRun
 from quaestor_actors.core.spec import ApplyChanges
+from quaestor_actors.core.wire_message import WireMessage, explain_version_mismatch, rebuild_message
 from quaestor_actors.transport import wire
 from quaestor_actors.transport.sealing import RejectedFrameError
-from quaestor_actors.transport.transport import _unpickled
+from quaestor_actors.transport.transport import _unpickle_message
 
 GOLDEN = Path(__file__).parent / "golden"
 RECORDED = GOLDEN / "crossing-1.txt"
@@ -69,24 +69,24 @@ BETWEEN_HOSTS = (
     observer_messages.UsageReply,
     offers_messages.OffersRequest,
     offers_messages.OffersReply,
-    user_actor_messages.FindHere,
-    user_actor_messages.Located,
-    user_actor_messages.Letter,
-    user_actor_messages.Answer,
-    user_actor_messages.Refused,
+    user_actor_messages.FindActorOnThisHost,
+    user_actor_messages.FindActorReply,
+    user_actor_messages.ActorEnvelope,
+    user_actor_messages.ActorAnswer,
+    user_actor_messages.ActorMessageRefused,
 )
 """The messages between roots and actors of different hosts. The classes of their fields travel with them."""
 
 NAMES = {
     **vars(view),
-    "Command": Command,
+    "Command": MemberCommand,
     "OutputPosition": OutputPosition,
     "Event": Event,
-    "Plan": Plan,
-    "Run": Run,
+    "Plan": ChangePlan,
+    "Run": JobRun,
     "Unscalable": Unscalable,
-    "ActorStanding": ActorStanding,
-    "Trouble": Trouble,
+    "ActorStanding": ActorAvailability,
+    "Trouble": ActorProblem,
     "ActorAddress": ActorAddress,
 }
 """Names in annotations that only type checkers import."""
@@ -94,10 +94,10 @@ NAMES = {
 AT_HOME = {EventKind.PEERS}
 """Values that no host sends: only the peers daemon writes such events, into a log of its own."""
 
-WIRE_NAMES = {pkgutil.resolve_name(f"quaestor_actors.{place}"): name for name, (place, _) in wire.CLASSES.items()}
+WIRE_NAMES = {pkgutil.resolve_name(f"quaestor_actors.{place}"): name for name, (place, _) in wire.WIRE_CLASSES.items()}
 
 
-def hints(kind: type[Crossing]) -> dict[str, Any]:
+def hints(kind: type[WireMessage]) -> dict[str, Any]:
     return typing.get_type_hints(kind, localns=NAMES)
 
 
@@ -122,7 +122,7 @@ def parts(kind: type[Any], found: dict[type[Any], None] | None = None) -> dict[t
 
 
 ALL = list(dict.fromkeys(each for kind in BETWEEN_HOSTS for each in parts(kind)))
-MESSAGES: list[type[Crossing]] = [each for each in ALL if dataclasses.is_dataclass(each)]
+MESSAGES: list[type[WireMessage]] = [each for each in ALL if dataclasses.is_dataclass(each)]
 DEFAULTS = [
     (kind, field.name)
     for kind in MESSAGES
@@ -156,7 +156,7 @@ def loaded(payload: bytes) -> Any:
     return wire.loads(payload)[0]
 
 
-def fields_of(message: Crossing) -> dict[str, Any]:
+def fields_of(message: WireMessage) -> dict[str, Any]:
     _, (_, fields) = message.__reduce__()
     return fields
 
@@ -165,20 +165,20 @@ def agrees(found: Any, expected: Any) -> bool:
     """Return whether two values are equal, but for fields with a default: they may be newer than the record."""
     if isinstance(found, tuple):
         return all(agrees(one, other) for one, other in zip(found, expected, strict=True))
-    if not isinstance(found, Crossing):
+    if not isinstance(found, WireMessage):
         return bool(found == expected)
     fields = {field.name: (getattr(found, field.name), field.default) for field in dataclasses.fields(found)}
     return all(value == default or agrees(value, getattr(expected, name)) for name, (value, default) in fields.items())
 
 
-def on_the_wire(kind: type[Crossing], fields: dict[str, Any]) -> bytes:
+def on_the_wire(kind: type[WireMessage], fields: dict[str, Any]) -> bytes:
     """Return a message as a host sends it whose class has these fields."""
 
     class Sent:
         def __reduce__(self) -> tuple[Any, Any]:
-            return restored, (kind, fields)
+            return rebuild_message, (kind, fields)
 
-    return wire.dumps(Sent(), crossing.NEWEST)
+    return wire.dumps(Sent(), wire_message.NEWEST_PROTOCOL_VERSION)
 
 
 def places_in(recorded: bytes) -> set[str]:
@@ -195,18 +195,18 @@ def places_in(recorded: bytes) -> set[str]:
 
 def test__classes_between_hosts__all_travel_by_name() -> None:
     plain = (str, int, float, bool, bytes, ActorAddress)
-    assert [each for each in ALL if not issubclass(each, (*plain, Enum, Crossing))] == []
+    assert [each for each in ALL if not issubclass(each, (*plain, Enum, WireMessage))] == []
 
 
 def test__classes_between_hosts__have_changed_only_by_the_rules() -> None:
     """If it fails for a new field, give it a default and rewrite the list; else see docs/design.md."""
-    lines = [f"protocol {crossing.OLDEST} to {crossing.NEWEST}"]
+    lines = [f"protocol {wire_message.OLDEST_PROTOCOL_VERSION} to {wire_message.NEWEST_PROTOCOL_VERSION}"]
     for kind in sorted(MESSAGES, key=WIRE_NAMES.__getitem__):
         lines.append(WIRE_NAMES[kind])
         for field in dataclasses.fields(kind):
             needed = "" if (kind, field.name) in DEFAULTS else ", needed"
             lines.append(f"    {field.name}: {field.type}{needed}")
-    lines += [f"{WIRE_NAMES[kind]}: {', '.join(travelling(kind))}" for kind in (Command, EventKind, Trouble)]
+    lines += [f"{WIRE_NAMES[kind]}: {', '.join(travelling(kind))}" for kind in (MemberCommand, EventKind, ActorProblem)]
     expect_golden(GOLDEN / "crossing.txt", "\n".join(lines))
 
 
@@ -226,11 +226,11 @@ def test__message_to_version_1__names_classes_as_version_1_does(line: str) -> No
     assert {text for _, text, _ in pickletools.genops(sent) if text in places} == places
 
 
-@pytest.mark.parametrize("version", [wire.UNHEARD, crossing.NEWEST])
+@pytest.mark.parametrize("version", [wire.UNKNOWN_VERSION, wire_message.NEWEST_PROTOCOL_VERSION])
 @pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
-def test__message__arrives_unchanged(kind: type[Crossing], version: int) -> None:
+def test__message__arrives_unchanged(kind: type[WireMessage], version: int) -> None:
     message = example(kind)
-    assert wire.loads(wire.dumps(message, version)) == (message, crossing.NEWEST)
+    assert wire.loads(wire.dumps(message, version)) == (message, wire_message.NEWEST_PROTOCOL_VERSION)
 
 
 def test__message_to_version_1__lacks_the_parts_that_it_does_not_know() -> None:
@@ -240,28 +240,28 @@ def test__message_to_version_1__lacks_the_parts_that_it_does_not_know() -> None:
     assert found == dataclasses.replace(message, tree=dataclasses.replace(message.tree, change=None, members=members))
 
 
-@pytest.mark.parametrize("version", [wire.UNHEARD, 1, 2])
+@pytest.mark.parametrize("version", [wire.UNKNOWN_VERSION, 1, 2])
 def test__newer_enumeration__arrives_as_its_member__and_in_version_1_as_text(version: int) -> None:
-    sent = wire.dumps((Step.ROLL_BACK, ApplyChanges.MANUAL), version)
+    sent = wire.dumps((ConfigurationAction.ROLL_BACK, ApplyChanges.MANUAL), version)
     roll_back, manual = loaded(sent)
-    assert (roll_back is Step.ROLL_BACK, manual is ApplyChanges.MANUAL) == (True, True)
+    assert (roll_back is ConfigurationAction.ROLL_BACK, manual is ApplyChanges.MANUAL) == (True, True)
     if version < 2:
         assert {type(each) for each in pickle.loads(sent)} == {str}  # noqa: S301 - as version 1 does
 
 
 @pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
-def test__message__contains_no_module_name(kind: type[Crossing]) -> None:
+def test__message__contains_no_module_name(kind: type[WireMessage]) -> None:
     assert b"quaestor" not in wire.dumps(example(kind), 2)
 
 
 @pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
-def test__message_of_the_next_version__loses_only_its_new_field(kind: type[Crossing]) -> None:
+def test__message_of_the_next_version__loses_only_its_new_field(kind: type[WireMessage]) -> None:
     message = example(kind)
     assert loaded(on_the_wire(kind, {"first_of_all": ("new",), **fields_of(message)})) == message
 
 
 @pytest.mark.parametrize(("kind", "name"), DEFAULTS, ids=lambda value: getattr(value, "__name__", value))
-def test__message_of_the_last_version__gets_the_default_of_a_missing_field(kind: type[Crossing], name: str) -> None:
+def test__message_of_the_last_version__gets_the_default_of_a_missing_field(kind: type[WireMessage], name: str) -> None:
     fields = fields_of(example(kind))
     del fields[name]
     found = loaded(on_the_wire(kind, fields))
@@ -287,7 +287,7 @@ def test__message_of_the_last_version__gets_the_default_of_a_missing_field(kind:
 )
 def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -> None:
     with pytest.raises(RejectedFrameError) as refused:
-        _unpickled(payload)
+        _unpickle_message(payload)
     assert str(refused.value) == why
 
 
@@ -303,17 +303,21 @@ def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -
     ],
 )
 def test__host_of_another_version(spoken: object, trouble: str) -> None:
-    assert trouble_with(spoken) == trouble
+    assert explain_version_mismatch(spoken) == trouble
 
 
 def test__host_with_only_older_versions__is_not_contacted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(crossing, "OLDEST", 2)
-    monkeypatch.setattr(crossing, "NEWEST", 3)
+    monkeypatch.setattr(wire_message, "OLDEST_PROTOCOL_VERSION", 2)
+    monkeypatch.setattr(wire_message, "NEWEST_PROTOCOL_VERSION", 3)
     expected = "speaks version 1 of the messages between hosts, this one 2 to 3"
-    assert (trouble_with(None), trouble_with((1, 1)), trouble_with((1, 2))) == (expected, expected, "")
+    assert (explain_version_mismatch(None), explain_version_mismatch((1, 1)), explain_version_mismatch((1, 2))) == (
+        expected,
+        expected,
+        "",
+    )
 
 
 def test__standing_of_a_location__arrives_from_version_1_as_text() -> None:
     # As its balancer sends it: the class, and the value in a call.
     recorded = b"cquaestor_actors.core.live_entry\nStanding\n(Voffered\ntR."
-    assert wire.loads(recorded) == ("offered", crossing.OLDEST)
+    assert wire.loads(recorded) == ("offered", wire_message.OLDEST_PROTOCOL_VERSION)

@@ -15,9 +15,9 @@ from thespian.actors import Actor, ActorAddress, ActorSystemConventionUpdate
 from unit.transport.tiny_system import COOKIE
 
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
-from quaestor_actors.core.hosts.membership import REFUSAL
+from quaestor_actors.core.hosts.membership import REFUSAL_CAPABILITY
 from quaestor_actors.transport import actor_system, settings
-from quaestor_actors.transport.actor_system import Connection, format_address
+from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
 from quaestor_actors.transport.settings import Interface
 
 
@@ -34,7 +34,7 @@ class Listener(Actor):
             case ActorSystemConventionUpdate():
                 peer = format_address(message.remoteAdminAddress)
                 state = "there" if message.remoteAdded else "lost"
-                state = "refuses" if message.remoteCapabilities.get(REFUSAL) else state
+                state = "refuses" if message.remoteCapabilities.get(REFUSAL_CAPABILITY) else state
                 self.send(self.launcher, (state, peer, message.remoteCapabilities.get("Tiny", "")))
 
 
@@ -50,8 +50,8 @@ def run(directory: Path, address: str, port: int, peers: tuple[str, ...]) -> Non
     )
     adopt_orphans()
     system = actor_system.start_system(port, peers=peers)
-    connection = Connection(system)
-    listener = connection.create(Listener)
+    connection = ActorSystemConnection(system)
+    listener = connection.create_actor(Listener)
     connection.send(listener, "listen")
     while True:
         match connection.receive(None, watch_fds=[0]):

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.connections.tls import server_context
-from quaestor_actors.adapters.etcd.connection import Login
-from quaestor_actors.adapters.machine.file_watch import signature_of
+from quaestor_actors.adapters.connections.tls import load_server_context
+from quaestor_actors.adapters.etcd.connection import EtcdLogin
+from quaestor_actors.adapters.machine.file_watch import read_file_signature
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.core.store import StoreDeniedError
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import load_or_create_cookie
 from quaestor_actors.util import secret_file
-from quaestor_actors.util.certificate_times import validity_of
+from quaestor_actors.util.certificate_times import read_validity
 from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, read_secret_file
 
 KINDS = ("PRIVATE", "COOKIE", "REPLACED", "ENV_FILE", "PASSWORD", "PASSWORD_IN_USE", "PRIVATE_KEY")
@@ -106,7 +106,7 @@ def test__what_is_no_regular_file__is_refused_at_once(tmp_path: Path, monkeypatc
     before = len(list(Path("/proc/self/fd").iterdir()))
     for name in ("fifo", "link", "socket", ".", "/dev/zero"):
         with pytest.raises(IrregularFileError):
-            read_secret_file(name, secret_file.UNCHECKED, max_bytes=1)
+            read_secret_file(name, secret_file.UNCHECKED_RULES, max_bytes=1)
     assert len(list(Path("/proc/self/fd").iterdir())) <= before
 
 
@@ -115,22 +115,22 @@ def test__fifo__blocks_no_user_of_a_secret(tmp_path: Path) -> None:
     for use in (
         lambda: read_cookie(fifo, remedy=""),
         lambda: load_or_create_cookie(fifo),
-        lambda: server_context(str(fifo), str(fifo)),
-        Login(user="shop", password_file=str(fifo), environ={}).read_password,
+        lambda: load_server_context(str(fifo), str(fifo)),
+        EtcdLogin(user="shop", password_file=str(fifo), environ={}).read_password,
     ):
         with pytest.raises((OperationError, StoreDeniedError), match="is not a regular file"):
             use()
-    assert validity_of(str(fifo), str(fifo)) is None
+    assert read_validity(str(fifo), str(fifo)) is None
 
 
 def test__password_that_others_can_read__works_with_one_warning(file: Path, caplog: pytest.LogCaptureFixture) -> None:
     file.chmod(0o644)
-    login = Login(user="shop", password_file=str(file), environ={})
+    login = EtcdLogin(user="shop", password_file=str(file), environ={})
     assert [login.read_password(), login.read_password()] == ["tulip", "tulip"]
     assert caplog.messages == [f"users other than its owner can access {file}; run: chmod 600 {file}"]
 
 
 def test__corrected_mode__is_a_change_of_the_file(file: Path) -> None:
-    before = signature_of(file)
+    before = read_file_signature(file)
     file.chmod(0o400)
-    assert signature_of(file) != before
+    assert read_file_signature(file) != before

@@ -7,9 +7,9 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.actors.messages.observer import Measurement, ObservationReply, ObservationRequest, Surroundings
+from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, ObservationReply, ObservationRequest
 from quaestor_actors.actors.messages.view import ActorView, MemberView, TreeView
-from quaestor_actors.web.observed_host import ObservedHost, tree_after
+from quaestor_actors.web.observed_host import ObservedHost, apply_reply_to_tree
 
 FIRST = ObservationRequest(request_id="")
 
@@ -40,36 +40,38 @@ def after(reply: ObservationReply | None) -> ObservationRequest:
 def observed(*members: MemberView) -> tuple[ObservedHost, ObservationRequest]:
     """Return a host, and the next request of a follower that knows all of it."""
     host = ObservedHost("one")
-    host.take_tree(tree(*members))
-    return host, after(host.reply_to(FIRST))
+    host.update_tree(tree(*members))
+    return host, after(host.build_reply(FIRST))
 
 
 def test__request_before_the_first_tree__waits() -> None:
-    assert ObservedHost("one").reply_to(FIRST) is None
+    assert ObservedHost("one").build_reply(FIRST) is None
 
 
 def test__the_same_again__is_no_news() -> None:
     host, request = observed(member(1))
     supervisor = ActorView(name="agent/Worker", parent="root", state="running", reason="", since=1, pid=2, restarts=0)
-    host.take_tree(tree(member(1), actors=(supervisor,)))
-    host.take_members([member(1)], gone=["Worker/7"])
-    host.take_surroundings(Surroundings())
-    assert host.reply_to(request) is None
+    host.update_tree(tree(member(1), actors=(supervisor,)))
+    host.update_members([member(1)], removed_names=["Worker/7"])
+    host.update_host_facts(HostFacts())
+    assert host.build_reply(request) is None
 
 
 def test__reply__has_only_the_parts_that_have_changed() -> None:
     host, request = observed(member(1), member(2))
-    host.take_members([member(2, pid=9)])
-    reply = host.reply_to(request)
+    host.update_members([member(2, pid=9)])
+    reply = host.build_reply(request)
     assert reply == ObservationReply(request_id="", observer="one", number=request.number + 1, members=(member(2, 9),))
-    measurement = Measurement(at=1, members=(), loads=(), cpu_percent=None, memory_percent=1)
-    host.take_measurement(measurement)
-    assert host.reply_to(after(reply)) == replace(reply, number=reply.number + 1, members=(), measurement=measurement)
+    measurement = HostMeasurement(at=1, members=(), loads=(), cpu_percent=None, memory_percent=1)
+    host.update_measurement(measurement)
+    assert host.build_reply(after(reply)) == replace(
+        reply, number=reply.number + 1, members=(), measurement=measurement
+    )
 
 
 def test__follower_of_an_earlier_observer__gets_everything() -> None:
     host, request = observed(member(1))
-    assert host.reply_to(replace(request, observer="former")) == host.reply_to(FIRST)
+    assert host.build_reply(replace(request, observer="former")) == host.build_reply(FIRST)
 
 
 MEMBERS = st.lists(
@@ -84,14 +86,14 @@ def test__follower__ends_with_the_members_of_the_host(steps: list[tuple[str, lis
     for step, members in [*steps, ("ask", [])]:
         named = {each.member: each for each in members}
         if step == "tree":
-            host.take_tree(tree(*members, reloads=len(members) // 3))
+            host.update_tree(tree(*members, reloads=len(members) // 3))
             expected = named
         elif step == "changed":
-            host.take_members(members)
+            host.update_members(members)
             expected |= named
         elif step == "gone":
-            host.take_members((), gone=named)
+            host.update_members((), removed_names=named)
             expected = {name: each for name, each in expected.items() if name not in named}
-        elif (reply := host.reply_to(request)) is not None and step == "ask":
-            known, request = tree_after(known, reply), after(reply)
+        elif (reply := host.build_reply(request)) is not None and step == "ask":
+            known, request = apply_reply_to_tree(known, reply), after(reply)
     assert {each.member: each for each in known.members} == expected

@@ -9,10 +9,10 @@ from typing import Any
 import jsonschema
 from testbed.cluster import ROOT
 
-from quaestor_actors.actors.messages.observer import LeaderView, Measurement, Surroundings
+from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.core.access.limited_answers import AnswerFilter
-from quaestor_actors.web.overview import SeenHost, difference, host_part, overview_of
+from quaestor_actors.web.overview import HostObservation, build_host_overview, build_overview, diff_overviews
 
 NOW = 1_800_000_000.0
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
@@ -31,16 +31,16 @@ MAILER = member("Mailer/1", 2)
 FAILED = replace(MAILER, state="failed", pid=None, failures=1, failed_at=NOW, last_failure="KeyError: 'EUR'")
 
 
-def seen(name: str, *members: MemberView, is_current: bool = True, **parts: Any) -> SeenHost:
+def seen(name: str, *members: MemberView, is_current: bool = True, **parts: Any) -> HostObservation:
     tree = TreeView(cluster="shop", actors=(), agents=AGENTS, members=members, balancer_address=None)
     state, reason = ("joined", "") if is_current else ("lost", "not heard any more")
     view = HostView(
         name=name, address="", state=state, since=NOW, reason=reason, tree=tree, tree_at=NOW, is_current=is_current
     )
-    return SeenHost(view=view, **parts)
+    return HostObservation(view=view, **parts)
 
 
-def measured(at: float, started: int | None) -> Measurement:
+def measured(at: float, started: int | None) -> HostMeasurement:
     load = LoadView(
         service="Greeter",
         scope="prod",
@@ -51,11 +51,11 @@ def measured(at: float, started: int | None) -> Measurement:
         weight=4,
     )
     members = (("Worker/1", 1.5, 1000), ("Mailer/1", 0.0, 2000))
-    return Measurement(at=at, members=members, loads=(load,), cpu_percent=1.0, memory_percent=2.0)
+    return HostMeasurement(at=at, members=members, loads=(load,), cpu_percent=1.0, memory_percent=2.0)
 
 
-def overview(*hosts: SeenHost) -> Any:
-    found = overview_of([host_part(each, NOW) for each in hosts])
+def overview(*hosts: HostObservation) -> Any:
+    found = build_overview([build_host_overview(each, NOW) for each in hosts])
     jsonschema.validate({"schemaVersion": 1, "is_whole": True, "now": "", "utc_offset_s": 0, **found}, SCHEMA)
     return found
 
@@ -73,7 +73,7 @@ def test__ejected_member__is_a_problem_and_has_its_errors_beside_its_usage_and_l
 
 def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
     found = overview(
-        seen("a1", WORKER, FAILED, surroundings=Surroundings(warnings=("the disk is full",))),
+        seen("a1", WORKER, FAILED, host_facts=HostFacts(warnings=("the disk is full",))),
         seen("a2", WORKER, FAILED, is_current=False),
     )
     host, failed, disk = found["problems"]
@@ -85,7 +85,7 @@ def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
 
 def test__requests_a_second__follow_from_two_measurements_of_one_process() -> None:
     def rate(before: int | None, after: int | None) -> float | None:
-        host = seen("", WORKER, measurement_before=measured(10, before), measurement=measured(12, after))
+        host = seen("", WORKER, previous_measurement=measured(10, before), measurement=measured(12, after))
         return overview(host)["locations"]["prod/Greeter at h:1"]["requests_per_s"]
 
     assert [rate(100, 125), rate(100, 100), rate(100, 3), rate(None, None)] == [12.5, 0, None, None]
@@ -93,9 +93,9 @@ def test__requests_a_second__follow_from_two_measurements_of_one_process() -> No
 
 def test__difference__has_changed_entries_and_none_for_removed_ones() -> None:
     before = overview(seen("", WORKER, MAILER))
-    assert difference(before, overview(seen("", WORKER, MAILER))) == {}
+    assert diff_overviews(before, overview(seen("", WORKER, MAILER))) == {}
     after = overview(seen("", replace(WORKER, restarts=1)))
-    assert difference(before, after) == {"members": {"Worker/1": after["members"]["Worker/1"], "Mailer/1": None}}
+    assert diff_overviews(before, after) == {"members": {"Worker/1": after["members"]["Worker/1"], "Mailer/1": None}}
 
 
 def test__part_that_builds_on_the_last_one__equals_a_new_one() -> None:
@@ -108,16 +108,16 @@ def test__part_that_builds_on_the_last_one__equals_a_new_one() -> None:
     ]
     part = None
     for each in hosts:
-        part = host_part(each, NOW, part)
-        assert part == host_part(each, NOW)
+        part = build_host_overview(each, NOW, part)
+        assert part == build_host_overview(each, NOW)
 
 
 def test__token_for_an_agent__sees_nothing_of_others() -> None:
     group = LeaderView(group="mail", members=("Mailer/1",), leader="Mailer/1", pid=2, since=NOW, why="")
-    around = Surroundings(warnings=("Mailer has a fault",), groups=(group,))
-    whole = overview(seen("a1", WORKER, FAILED, measurement=measured(1, 1), surroundings=around))
+    around = HostFacts(warnings=("Mailer has a fault",), groups=(group,))
+    whole = overview(seen("a1", WORKER, FAILED, measurement=measured(1, 1), host_facts=around))
     limited = AnswerFilter(["worker"], lambda: frozenset({"Worker", "Mailer"}))
-    found, emptied = limited.apply("overview", [whole, difference(whole, overview(seen("a1")))])
+    found, emptied = limited.apply("overview", [whole, diff_overviews(whole, overview(seen("a1")))])
     assert emptied["members"] == {"Worker/1@a1": None}
     assert emptied["locations"] == dict.fromkeys(found["locations"])
     assert [list(found[table]) for table in ("members", "usage")] == [["Worker/1@a1"]] * 2
@@ -128,5 +128,5 @@ def test__token_for_an_agent__sees_nothing_of_others() -> None:
 def test__group__is_there_once_for_hosts_that_share_it() -> None:
     shared = LeaderView(group="mail", members=("x", "y"), leader="y", pid=None, since=NOW, why="")
     views = {"a1": shared, "a2": replace(shared, pid=2), "a3": replace(shared, members=("z",), leader="z")}
-    found = overview(*(seen(name, MAILER, surroundings=Surroundings(groups=(each,))) for name, each in views.items()))
+    found = overview(*(seen(name, MAILER, host_facts=HostFacts(groups=(each,))) for name, each in views.items()))
     assert [(each["leader"], each["member"]) for each in found["groups"]] == [("y", "Mailer/1@a2"), ("z", None)]

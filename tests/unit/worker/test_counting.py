@@ -288,7 +288,7 @@ def test__health_and_load__do_not_count(sync_channel: Channels) -> None:
 def test__counted_methods__are_those_of_the_service_or_the_named_ones(
     methods: list[str] | None, method: str, *, is_counted: bool
 ) -> None:
-    assert CountedMethods(methods).has(method) is is_counted
+    assert CountedMethods(methods).includes(method) is is_counted
 
 
 def test__counted_methods__given_as_one_string__is_an_error() -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from quaestor_actors.errors import OperationError
 from quaestor_actors.worker import Machine, MachineUsage, ServiceLoad
-from quaestor_actors.worker.load import COMPUTE, EPOCH_TICKS, TICKS_PER_SECOND
+from quaestor_actors.worker.load import EPOCH_TICKS, TICKS_PER_SECOND, UNKNOWN_LOAD_RATE
 
 
 def test__new_load__was_never_changed() -> None:
@@ -69,7 +69,7 @@ def test__known_load_rate__that_is_not_a_number__is_an_error() -> None:
     load = ServiceLoad()
     with pytest.raises(ValueError, match="finite"):
         load.known_load_rate = math.nan
-    assert load.known_load_rate == COMPUTE
+    assert load.known_load_rate == UNKNOWN_LOAD_RATE
 
 
 def test__ticks__are_those_of_the_last_change() -> None:
@@ -85,7 +85,7 @@ def test__ticks__are_those_of_the_last_change() -> None:
     load.set_server_stats(utilization=0.2, memory_usage_percent=30)
     load.set_server_stats(utilization=0.2, memory_usage_percent=30)
     assert ticks() == 2
-    load.known_load_rate = COMPUTE
+    load.known_load_rate = UNKNOWN_LOAD_RATE
     assert ticks() == 3
     stats = load.report().server_stats
     assert (stats.server_utilization, stats.server_memory_usage_percent) == (0.2, 30)
@@ -105,7 +105,7 @@ def test__on_change__is_called_for_each_change_without_a_lock_until_unsubscribed
     end = load.on_change(lambda: told.append(load.report().server_stats.current_requests))
     with load.request():
         assert told == [1]
-    load.known_load_rate = COMPUTE
+    load.known_load_rate = UNKNOWN_LOAD_RATE
     load.request_capacity = 2
     assert told == [1, 0]
     load.request_capacity = 0

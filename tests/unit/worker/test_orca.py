@@ -17,7 +17,7 @@ from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.worker import CountRequests, ServiceLoad, aio, orca, throughput
 from quaestor_actors.worker import load as load_module
 from quaestor_actors.worker.aio.orca import watch_orca
-from quaestor_actors.worker.orca import OrcaWatching, orca_report, orca_service
+from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_report, build_orca_service
 from quaestor_actors.worker.throughput import ThroughputMeter
 
 KINDS = ["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
@@ -49,7 +49,7 @@ def work(load: ServiceLoad, clock: Clock, *, requests: int, each_s: float) -> No
 
 
 def report_of(*loads: ServiceLoad) -> orca_pb2.OrcaLoadReport:
-    return orca_pb2.OrcaLoadReport.FromString(orca_report(loads))
+    return orca_pb2.OrcaLoadReport.FromString(build_orca_report(loads))
 
 
 def reporting_load(*, capacity: int = 4) -> ServiceLoad:
@@ -95,13 +95,13 @@ def test__own_load_figure__takes_the_place_of_the_utilization(clock: Clock) -> N
 
 def test__idle_new_and_rarely_used_server__report_nothing(clock: Clock) -> None:
     load = reporting_load()
-    assert orca_report([load]) == b""
+    assert build_orca_report([load]) == b""
     work(load, clock, requests=500, each_s=0.001)
-    assert orca_report([load]) == b"", "half a second says nothing about a server that has just started"
+    assert build_orca_report([load]) == b"", "half a second says nothing about a server that has just started"
     clock.now += 60
-    assert orca_report([load]) == b""
+    assert build_orca_report([load]) == b""
     work(load, clock, requests=20, each_s=8)  # seven within a minute
-    assert orca_report([load]) == b""
+    assert build_orca_report([load]) == b""
 
 
 def test__server_that_takes_no_requests_or_does_not_count_them__reports_nothing(clock: Clock) -> None:
@@ -109,7 +109,7 @@ def test__server_that_takes_no_requests_or_does_not_count_them__reports_nothing(
     for load in (closed, uncounted):
         work(load, clock, requests=20, each_s=0.1)
     closed.request_capacity = 0
-    assert orca_report([closed]) == orca_report([uncounted]) == b""
+    assert build_orca_report([closed]) == build_orca_report([uncounted]) == b""
     assert [load.report().reports_orca for load in (closed, uncounted)] == [True, False]
 
 
@@ -141,8 +141,8 @@ def test__services_of_one_server__are_reported_together(clock: Clock) -> None:
 def test__meter__forgets_old_marks() -> None:
     meter = ThroughputMeter()
     for tick in range(1000):
-        meter.pass_time(tick / 10, running=1, capacity=1)
-    assert len(meter._marks) <= throughput.MAX_WINDOW_S / throughput.MARK_EVERY_S + 2
+        meter.advance_to(tick / 10, running=1, capacity=1)
+    assert len(meter._samples) <= throughput.MAX_WINDOW_S / throughput.SAMPLE_INTERVAL_S + 2
 
 
 OWN = (("own", "yes"),)
@@ -227,7 +227,7 @@ def test__response_of_each_call__also_of_a_failed_one__has_the_report_and_the_me
     request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, clock: Clock, server_kind: str, kind: str
 ) -> None:
     # gRPC's clients read the report themselves, and do not pass it on under its own name.
-    monkeypatch.setattr(orca, "TRAILER", "shown-bin")
+    monkeypatch.setattr(orca, "TRAILER_KEY", "shown-bin")
     load = reporting_load()
     work(load, clock, requests=20, each_s=0.1)
     outcomes = {b"fine": grpc.StatusCode.OK, b"raise": grpc.StatusCode.UNKNOWN, b"abort": grpc.StatusCode.INTERNAL}
@@ -276,18 +276,18 @@ def test__watchers__get_reports_and_take_no_thread(
     load = reporting_load()
     work(load, clock, requests=20, each_s=0.1)
     # The synchronous server has one thread.
-    behaviour: Any = OrcaWatching([load]) if server_kind == "sync" else partial(watch_orca, [load])
+    behaviour: Any = OrcaStreamHandler([load]) if server_kind == "sync" else partial(watch_orca, [load])
     channels: Channels = request.getfixturevalue(f"{server_kind}_channel")
-    with channels(lambda server: server.add_generic_rpc_handlers((orca_service(behaviour),))) as channel:
+    with channels(lambda server: server.add_generic_rpc_handlers((build_orca_service(behaviour),))) as channel:
         method: Any = channel.unary_stream("/xds.service.orca.v3.OpenRcaService/StreamCoreMetrics")
         asked = orca_pb2.OrcaLoadReportRequest()
         asked.report_interval.FromMilliseconds(1)
         watchers = [method(asked.SerializeToString(), timeout=60) for _ in range(100)]
         for _ in range(2):
-            assert {next(watcher) for watcher in watchers} == {orca_report([load])}
+            assert {next(watcher) for watcher in watchers} == {build_orca_report([load])}
         for watcher in watchers:
             watcher.cancel()
-        if isinstance(behaviour, OrcaWatching):
+        if isinstance(behaviour, OrcaStreamHandler):
             wait_until(lambda: not behaviour._watchers, what="the watchers to be forgotten")
 
 

@@ -15,7 +15,7 @@ from support.profiles import examples
 from support.simple_tree import FIRST_PORT, agent, cluster
 from support.tree_rules import TreeRules
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
@@ -85,27 +85,27 @@ class AgentMachine(TreeRules):
         self.start(spec, seed)
 
     @property
-    def notes(self) -> Path:
+    def warnings(self) -> Path:
         return self.folder / "agents" / "Worker.json"
 
     # The state file
 
-    @precondition(lambda self: self.notes.exists())
+    @precondition(lambda self: self.warnings.exists())
     @rule()
     def state_file_is_copied(self) -> None:
-        self.copies.append(self.notes.read_bytes())
+        self.copies.append(self.warnings.read_bytes())
 
-    @precondition(lambda self: SUPERVISOR in self.actors and self.notes.exists())
+    @precondition(lambda self: SUPERVISOR in self.actors and self.warnings.exists())
     @rule(keeps=st.floats(0, 1), age=st.integers(0, 4), data=st.data(), ends=st.booleans())
     def state_file_is_damaged(self, keeps: float, age: int, data: st.DataObject, ends: bool) -> None:  # noqa: FBT001 - by name
         self.tree.kill(SUPERVISOR)
         if 0 < age <= len(self.copies):
-            self.notes.write_bytes(self.copies[-age])
-        elif self.notes.exists():
-            os.truncate(self.notes, int(self.notes.stat().st_size * keeps))
+            self.warnings.write_bytes(self.copies[-age])
+        elif self.warnings.exists():
+            os.truncate(self.warnings, int(self.warnings.stat().st_size * keeps))
         if ends and (process := self.some_member(data)):
             self.tree.processes.exit(process, 1)
-        self.tree.bystander.sees_loss_of_notes(str(self.notes))
+        self.tree.bystander.sees_loss_of_notes(str(self.warnings))
         self.stopped.clear()
         self.drained.clear()
         self.settle()
@@ -173,22 +173,22 @@ class AgentMachine(TreeRules):
 
     # Operators and time
 
-    @rule(command=st.sampled_from(Command), name=st.sampled_from(["Worker", "Worker/1", "Worker/2", "Worker/3"]))
-    def operator(self, command: Command, name: str) -> None:
+    @rule(command=st.sampled_from(MemberCommand), name=st.sampled_from(["Worker", "Worker/1", "Worker/2", "Worker/3"]))
+    def operator(self, command: MemberCommand, name: str) -> None:
         before = set(self.stopped)
         self.command(command, name)
         if self.tree.disk.is_full:
             # A command that cannot be written down is lost with the supervisor.
             self.stopped &= before
-        if command is Command.START:
+        if command is MemberCommand.START:
             self.drained = {member for member in self.drained if not member.startswith(name)}
-        if command is Command.DRAIN and (view := self.view()) is not None and not self.tree.disk.is_full:
+        if command is MemberCommand.DRAIN and (view := self.view()) is not None and not self.tree.disk.is_full:
             self.drained |= {each.member for each in view.members if each.member.startswith(name) and each.drained}
 
     @rule(spec=clusters())
     def configuration_changes(self, spec: ClusterSpec) -> None:
         self.reload(spec)
-        self.drained &= {each.member for each in self.tree.status().members}
+        self.drained &= {each.member for each in self.tree.fetch_status().members}
 
     @rule(late_s=st.sampled_from([-0.01, 0.0, 0.5]))
     def time_passes_to_the_next_deadline(self, late_s: float) -> None:

@@ -8,13 +8,13 @@ from collections.abc import Callable
 import pytest
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 
 Start = Callable[..., SimpleTree]
 
 
 def lose_notes(tree: SimpleTree) -> None:
-    notes = tree.folder / "agents" / "Worker.json"
+    notes = tree.directory / "agents" / "Worker.json"
     notes.unlink()
     tree.bystander.sees_loss_of_notes(str(notes))
 
@@ -51,10 +51,10 @@ def test__member_is_restarted__its_job_goes_on__and_is_stopped_with_it(start: St
     tree = start(agent(count=2))
     jobs = [tree.processes.fork(tree.member(f"Worker/{number}"), leaves_group=True) for number in (1, 2)]
     jobs[0].ignores.add(signal.SIGTERM)
-    tree.command(Command.RESTART, "Worker/1")
+    tree.command(MemberCommand.RESTART, "Worker/1")
     tree.pass_time(5.0)
     assert [job.is_alive for job in jobs] == [True, True]
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     tree.pass_time(5.0)
     assert [job.is_alive for job in jobs] == [False, True]
     assert signal.SIGTERM in jobs[0].signals
@@ -75,7 +75,7 @@ def test__member_was_started_twice__one_is_left(start: Start) -> None:
 def test__nonsense_in_an_environment__is_nobody_s_mark(start: Start, rest: str) -> None:
     tree = start(agent(count=1))
     before = tree.pids
-    stranger = tree.processes.start("stranger", tag=f"{tree.folder}/agents/Worker.json {rest}")
+    stranger = tree.processes.start("stranger", tag=f"{tree.directory}/agents/Worker.json {rest}")
     tree.kill("agent/Worker")
     tree.pass_time(1.0)
     assert (tree.pids, tree.states) == (before, {"Worker/1": "serving"})

@@ -13,11 +13,11 @@ from support.simple_tree import agent, cluster, simple_tree
 from testbed.event_rings import events_in
 
 from quaestor_actors.actors.agent.job_runs import JobRuns
-from quaestor_actors.actors.alerts.alert_conditions import LastViews, of_tree
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.alerts.alert_conditions import LatestViews, find_tree_conditions
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.adapters.records import job_file
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.job.record import Record, Run, record_in, text_of
+from quaestor_actors.core.job.record import JobHistory, JobRun, format_job_record, parse_job_record
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import (
@@ -45,7 +45,7 @@ ON_HOSTS = {
     "stores": (StoreSpec(endpoints=(("etcd", 2379),), lease_ttl_s=10.0),),
 }
 FLOATS = {"floating": Floating(agent="Backup", count=1), "numbers": ()}
-RECORD_KEY = cluster_keys.record_key("hello", Slot("Backup", 1))
+RECORD_KEY = cluster_keys.build_job_record_key("hello", Slot("Backup", 1))
 
 
 def job(schedule="*/5 * * * *", *, of_agent=None, time_zone="UTC", **rules):
@@ -94,9 +94,9 @@ def test__job__starts_at_its_times_alone_and_keeps_each_result(start):
     tree = start(job())
     tree.pass_time(99)
     assert tree.spawned == []
-    assert (tree.shown(JOB).shown_state, tree.shown(JOB).reason) == ("idle", "next run at 2023-11-14 22:15 UTC")
+    assert (tree.shown(JOB).display_state, tree.shown(JOB).reason) == ("idle", "next run at 2023-11-14 22:15 UTC")
     tree.pass_time(8)
-    assert tree.shown(JOB).shown_state == "running"
+    assert tree.shown(JOB).display_state == "running"
     finish(tree, 3)
     assert tree.shown(JOB).last_failure == "run 1 failed after 7.0 s: exited with code 3"
     tree.pass_time(292)
@@ -129,18 +129,18 @@ def test__time_that_passes_while_the_supervisor_works__is_not_lost(start, monkey
         write_events(*arguments)
 
     monkeypatch.setattr(JobRuns, "write_events", slowly)
-    tree.command(Command.START, "Backup")
+    tree.command(MemberCommand.START, "Backup")
     tree.pass_time(0.1)
     assert len(tree.spawned) == 1
 
 
 def test__failure__is_a_trouble_until_a_run_succeeds(start):
-    tree, views, kinds = start(job("0 0 1 1 *")), LastViews(), []
+    tree, views, kinds = start(job("0 0 1 1 *")), LatestViews(), []
     for end in (3, None, 0):
-        tree.command(Command.RUN_NOW, "Backup")
-        tree.command(Command.STOP, "Backup") if end is None else finish(tree, end)
-        views.replace(tree.status())
-        kinds.append([each.kind for each in of_tree(views, host="", at=0.0) if not isinstance(each, str)])
+        tree.command(MemberCommand.RUN_NOW, "Backup")
+        tree.command(MemberCommand.STOP, "Backup") if end is None else finish(tree, end)
+        views.replace_tree(tree.status())
+        kinds.append([each.kind for each in find_tree_conditions(views, host="", at=0.0) if not isinstance(each, str)])
     assert kinds == [["job_failed"], ["job_failed"], []]
 
 
@@ -268,16 +268,16 @@ def test__run_that_ends_while_the_cluster_is_down__is_no_failure(start):
 
 def test__commands__pause_resume_and_run_the_job(start):
     tree = start(job())
-    for command in (Command.START, Command.RESTART, Command.RESTART_ROLLING, Command.DRAIN):
+    for command in (MemberCommand.START, MemberCommand.RESTART, MemberCommand.RESTART_ROLLING, MemberCommand.DRAIN):
         tree.command(command, "all")
     assert tree.spawned == []
-    tree.command(Command.RUN_NOW, "Backup")
-    tree.command(Command.STOP, "Backup")
+    tree.command(MemberCommand.RUN_NOW, "Backup")
+    tree.command(MemberCommand.STOP, "Backup")
     down_for(tree, 1000)
-    assert (outcomes(tree), tree.shown(JOB).shown_state) == (["stopped"], "paused")
-    tree.command(Command.RUN_NOW, "Backup")
+    assert (outcomes(tree), tree.shown(JOB).display_state) == (["stopped"], "paused")
+    tree.command(MemberCommand.RUN_NOW, "Backup")
     finish(tree)
-    tree.command(Command.START, "Backup")
+    tree.command(MemberCommand.START, "Backup")
     work(tree, 300)
     assert outcomes(tree) == ["stopped", "succeeded", "succeeded"]
 
@@ -320,11 +320,11 @@ def test__job_that_becomes_a_service__starts_its_members(start):
 @pytest.mark.parametrize(("rule", "expected"), [(MissedRuns.SKIP, ["missed"]), (MissedRuns.CATCH_UP, ["running"])])
 def test__job_that_waits_for_another_agent__follows_the_rule_for_missed_runs(start, rule, expected):
     tree = start(agent("Database", count=1))
-    tree.command(Command.STOP, "Database")
+    tree.command(MemberCommand.STOP, "Database")
     waiting = job(missed=rule, of_agent={"depends_on": (("Database", Condition.SERVING),)})
     tree.reload(replace(tree.spec, agents=(*tree.spec.agents, waiting)))
     tree.pass_time(200)
-    tree.command(Command.START, "Database")
+    tree.command(MemberCommand.START, "Database")
     tree.pass_time(1)
     assert outcomes(tree) == expected
 
@@ -358,7 +358,7 @@ def test__record_that_cannot_be_written__reaches_the_next_supervisor_and_then_it
         tree.pass_time(3)
         assert outcomes(tree) == ["failed"]
     tree.pass_time(3)
-    assert record_in((tree.folder / "logs" / "Backup.runs").read_text()).runs == runs(tree)
+    assert parse_job_record((tree.folder / "logs" / "Backup.runs").read_text()).runs == runs(tree)
 
 
 def test__record_that_cannot_be_read__ends_no_incident_and_is_awaited_no_longer_than_needed(start, monkeypatch):
@@ -368,7 +368,7 @@ def test__record_that_cannot_be_read__ends_no_incident_and_is_awaited_no_longer_
         tree.kill("agents")
         tree.pass_time(3)
         assert tree.shown(JOB).reason.endswith("Backup.runs does not answer")
-        assert list(of_tree(LastViews(members={JOB: tree.shown(JOB)}), host="", at=0)) == [JOB]
+        assert list(find_tree_conditions(LatestViews(members={JOB: tree.shown(JOB)}), host="", at=0)) == [JOB]
     tree.pass_time(3)
     assert "does not answer" not in tree.shown(JOB).reason
 
@@ -382,11 +382,11 @@ def in_store(tree, call):
 
 def stored(tree):
     entries = in_store(tree, lambda store: store.range(RECORD_KEY)).entries
-    return record_in(entries[0].value) if entries else None
+    return parse_job_record(entries[0].value) if entries else None
 
 
 def lose_lease(tree):
-    (entry,) = in_store(tree, lambda store: store.range(cluster_keys.host_key("hello", "a1"))).entries
+    (entry,) = in_store(tree, lambda store: store.range(cluster_keys.build_host_key("hello", "a1"))).entries
     in_store(tree, lambda store: store.revoke(entry.lease))
 
 
@@ -405,10 +405,10 @@ def test__host_that_takes_over_with_a_slow_clock__repeats_no_time_and_reports_th
     tree = start(job(OFTEN, of_agent=FLOATS, missed=MissedRuns.CATCH_UP), **ON_HOSTS)
     tree.pass_time(3)
     due_at, before = tree.shown(JOB).job.next_at, stored(tree)
-    run = Run(number=1, outcome="running", at=due_at, due_at=due_at, host="a2")
-    of_other = Record(schedule=before.schedule, covered=((due_at - 100, due_at),), runs=(run,))
+    run = JobRun(number=1, outcome="running", at=due_at, due_at=due_at, host="a2")
+    of_other = JobHistory(schedule=before.schedule, covered=((due_at - 100, due_at),), runs=(run,))
     lose_lease(tree)
-    in_store(tree, lambda store: store.transact([Put(key=RECORD_KEY, value=text_of(of_other))]))
+    in_store(tree, lambda store: store.transact([Put(key=RECORD_KEY, value=format_job_record(of_other))]))
     tree.pass_time(15)
     assert (tree.spawned, tree.shown(JOB).last_failure) == ([], "run 1 failed: lost with its host a2")
     work(tree, 3, step_s=3)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from quaestor_actors.actors.agent.specifications import Specifications
-from quaestor_actors.actors.agent.supervisor import _facts_of
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.agent.supervisor import _extract_health_facts
 from quaestor_actors.actors.messages.agent import AgentPlan
-from quaestor_actors.actors.messages.prober import HealthNews, MemberHealthChanged, MemberIdle
+from quaestor_actors.actors.messages.prober import HealthUpdate, MemberHealthChanged, MemberIdle
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.core.agent.rules import rules_of
+from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
@@ -17,21 +17,23 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 def test__details_of_the_prober__lose_their_secrets_and_keep_harmless_values(tmp_path):
     secrets = (("DATABASE_URL", "postgres://shop:tulip-garden@db/shop"), ("RAILS_ENV", "production"))
     spec = AgentSpec(agent_type="Web", executable="/bin/sh", secrets=secrets)
-    rules = rules_of(spec, ClusterSpec(name="shop", agents=(spec,)), processors=1)
-    specs = Specifications(AgentPlan(spec=spec, rules=rules, heartbeat_interval_s=1), tmp_path)
+    rules = build_member_rules(spec, ClusterSpec(name="shop", agents=(spec,)), cpu_count=1)
+    specs = AgentSpecifications(AgentPlan(spec=spec, rules=rules, heartbeat_interval_s=1), tmp_path)
     said = {"member_id": "Web/1", "incarnation": 1, "detail": "tulip-garden is wrong in production"}
-    news = HealthNews(
-        prober=1, changes=(MemberHealthChanged(health=Health.NOT_SERVING, **said),), idle=(MemberIdle(**said),)
+    news = HealthUpdate(
+        prober_incarnation=1,
+        changes=(MemberHealthChanged(health=Health.NOT_SERVING, **said),),
+        idle_members=(MemberIdle(**said),),
     )
-    assert [each.fact.detail for each in _facts_of(news, specs)] == ["*** is wrong in production"] * 2
+    assert [each.fact.detail for each in _extract_health_facts(news, specs)] == ["*** is wrong in production"] * 2
 
 
 def test__secret_of_another_agent__is_masked_from_the_moment_it_is_kept(tmp_path):
     spec = AgentSpec(agent_type="Web", executable="/bin/sh")
-    rules = rules_of(spec, ClusterSpec(name="shop", agents=(spec,)), processors=1)
-    specs = Specifications(AgentPlan(spec=spec, rules=rules, heartbeat_interval_s=1), tmp_path)
-    assert specs.masked("tulip-garden, rose-garden") == "tulip-garden, rose-garden"
+    rules = build_member_rules(spec, ClusterSpec(name="shop", agents=(spec,)), cpu_count=1)
+    specs = AgentSpecifications(AgentPlan(spec=spec, rules=rules, heartbeat_interval_s=1), tmp_path)
+    assert specs.mask_secrets("tulip-garden, rose-garden") == "tulip-garden, rose-garden"
     for secret, shown in (("tulip-garden", "***, rose-garden"), ("rose-garden", "tulip-garden, ***")):
         kept = SimpleNamespace(secrets={"/db.env": secret.encode()}, secrets_digest=secret)
-        kept_secrets.keep(kept, [secret], tmp_path, also=())
-        assert specs.masked("tulip-garden, rose-garden") == shown
+        kept_secrets.save_secrets(kept, [secret], tmp_path, digests_to_keep=())
+        assert specs.mask_secrets("tulip-garden, rose-garden") == shown

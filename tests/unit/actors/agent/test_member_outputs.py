@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.actors.agent.member_outputs import ENDS_WITHIN_S, LastOutput, MemberOutputs
+from quaestor_actors.actors.agent.member_outputs import MAX_ERROR_AGE_S, LastOutput, MemberOutputs
 from quaestor_actors.actors.event_ring import EventRing
-from quaestor_actors.adapters.members.processes import Ending
+from quaestor_actors.adapters.members.processes import ProcessExit
 
-FAILED = Ending(reason="exited with code 3", normal=False)
+FAILED = ProcessExit(reason="exited with code 3", is_normal=False)
 NAME = "Worker/1"
 
 
@@ -27,8 +27,8 @@ def outputs(tmp_path: Path) -> MemberOutputs:
     owner: Any = SimpleNamespace(
         log=logging.getLogger("test"),
         identity=SimpleNamespace(name="W"),
-        outside=outside,
-        shared=lambda _: SimpleNamespace(follow_folder=lambda *_: None),
+        env=outside,
+        shared_connection=lambda _: SimpleNamespace(follow_folder=lambda *_: None),
         wake_at=lambda *_: None,
     )
     return MemberOutputs(owner, tmp_path, ring=EventRing(owner, tmp_path / "Worker.events"))
@@ -45,54 +45,54 @@ def member(tmp_path: Path) -> Iterator[AppendingProcess]:
 @pytest.fixture(params=["started", "taken over"])
 def watched(request: pytest.FixtureRequest, outputs: MemberOutputs, member: AppendingProcess) -> MemberOutputs:
     if request.param == "started":
-        outputs.begin(NAME)
-    outputs.follow(NAME, member.id)
+        outputs.prepare_log(NAME)
+    outputs.follow_output(NAME, member.id)
     return outputs
 
 
-def error_of(output: LastOutput, ending: Ending = FAILED) -> str:
-    return output.error(ending, str, now=time.time())
+def error_of(output: LastOutput, ending: ProcessExit = FAILED) -> str:
+    return output.find_error_line(ending, str, now=time.time())
 
 
 def test__error__is_quoted(watched: MemberOutputs, member: AppendingProcess) -> None:
     member.says("ready")
     member.says("Error: no more cheese")
     member.says("")
-    output = watched.take_last(NAME)
-    assert (error_of(output), output.line(str)) == ("Error: no more cheese", "Error: no more cheese")
+    output = watched.take_last_output(NAME)
+    assert (error_of(output), output.read_last_line(str)) == ("Error: no more cheese", "Error: no more cheese")
 
 
 def test__next_process_writes_already__the_former_one_is_quoted(
     watched: MemberOutputs, member: AppendingProcess
 ) -> None:
     member.says("Error: no more cheese")
-    output = watched.take_last(NAME)
+    output = watched.take_last_output(NAME)
     member.says("Error: of the next process")
-    assert (error_of(output), output.line(str)) == ("Error: no more cheese", "Error: no more cheese")
+    assert (error_of(output), output.read_last_line(str)) == ("Error: no more cheese", "Error: no more cheese")
 
 
 def test__next_process_writes_already__the_silence_of_the_former_one_counts(
     outputs: MemberOutputs, member: AppendingProcess
 ) -> None:
-    outputs.begin(NAME)
-    outputs.follow(NAME, member.id)
-    output = outputs.take_last(NAME)
+    outputs.prepare_log(NAME)
+    outputs.follow_output(NAME, member.id)
+    output = outputs.take_last_output(NAME)
     member.says("Error: of the next process")
-    assert (error_of(output), output.line(str)) == ("", "")
+    assert (error_of(output), output.read_last_line(str)) == ("", "")
 
 
 def test__silent_end__quotes_no_error_of_an_earlier_process(watched: MemberOutputs) -> None:
-    assert error_of(watched.take_last(NAME)) == ""
+    assert error_of(watched.take_last_output(NAME)) == ""
 
 
 def test__error_long_before_the_end__is_not_why(
     watched: MemberOutputs, member: AppendingProcess, tmp_path: Path
 ) -> None:
     member.says("Error: no more cheese")
-    ago = time.time() - ENDS_WITHIN_S - 1
+    ago = time.time() - MAX_ERROR_AGE_S - 1
     os.utime(tmp_path / "Worker-1.log", (ago, ago))
-    output = watched.take_last(NAME)
-    assert (error_of(output), output.line(str)) == ("", "Error: no more cheese")
+    output = watched.take_last_output(NAME)
+    assert (error_of(output), output.read_last_line(str)) == ("", "Error: no more cheese")
 
 
 @pytest.mark.parametrize(
@@ -100,14 +100,14 @@ def test__error_long_before_the_end__is_not_why(
 )
 def test__ended_from_outside__no_error_is_why(watched: MemberOutputs, member: AppendingProcess, reason: str) -> None:
     member.says("Error: no more cheese")
-    assert error_of(watched.take_last(NAME), Ending(reason=reason, normal=False)) == ""
+    assert error_of(watched.take_last_output(NAME), ProcessExit(reason=reason, is_normal=False)) == ""
 
 
 def test__taken_over_and_silent__the_last_line_is_from_this_process(
     outputs: MemberOutputs, member: AppendingProcess
 ) -> None:
-    outputs.follow(NAME, member.id)
-    assert outputs.take_last(NAME).line(str) == "its last words"
-    outputs.begin(NAME)
-    outputs.follow(NAME, member.id)
-    assert outputs.take_last(NAME).line(str) == ""
+    outputs.follow_output(NAME, member.id)
+    assert outputs.take_last_output(NAME).read_last_line(str) == "its last words"
+    outputs.prepare_log(NAME)
+    outputs.follow_output(NAME, member.id)
+    assert outputs.take_last_output(NAME).read_last_line(str) == ""

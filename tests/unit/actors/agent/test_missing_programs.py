@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import Condition, RecyclingSpec, RestartSpec
 
@@ -63,7 +63,7 @@ def test__changed_program_that_is_missing__what_runs_goes_on__and_says_why(start
     shown = tree.shown("Worker/1")
     assert shown.reason == f"cluster start; not replaced yet, because {MISSING}"
     assert shown.host == "localhost"
-    assert tree.status().agents[0].to_replace == ("Worker/1", "Worker/2")
+    assert tree.fetch_status().agents[0].to_replace == ("Worker/1", "Worker/2")
     tree.processes.crash(tree.member("Web/1"))
     tree.settle()
     assert tree.shown("Web/1").state == "serving", "what it depends on still serves"
@@ -82,7 +82,7 @@ def test__program_that_vanishes__a_crash_is_one_failure__and_no_failed_start(sta
     tree.kill("agent/Late")
     tree.settle()
     assert tree.shown("Late/1").reason == f"{MISSING}; waiting until this changes"
-    tree.command(Command.START, "Late/1")
+    tree.command(MemberCommand.START, "Late/1")
     assert not tree.members
     tree.world.lacking.clear()
     tree.pass_time(2.0)

@@ -14,14 +14,14 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
-from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
-from quaestor_actors.core.agent.rules import registrations_of
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadSpec
+from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
+from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
-from quaestor_actors.core.changes.verdict import Change
+from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.registry.store_followers import FOLLOW_S
+from quaestor_actors.core.registry.store_followers import PROPAGATION_DELAY_S
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec, StoreSpec
 
 Start = Callable[..., SimpleTree]
@@ -59,7 +59,7 @@ def alive(tree: SimpleTree) -> set[int]:
 def test__rolling_restart__each_old_process_stays_until_all_frontends_offer_its_successor(begin: Start) -> None:
     tree = begin(FREE)
     old, offer = alive(tree), withhold_new(tree)
-    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.command(MemberCommand.RESTART_ROLLING, "Web")
     tree.pass_time(3.0)
     assert old < alive(tree)
     assert len(tree.discoverable) == 3
@@ -75,9 +75,9 @@ def test__rolling_restart__fails_with_the_reason_of_the_balancer(begin: Start, s
     tree = begin(spec)
     old = alive(tree)
     withhold_new(tree)
-    tree.command(Command.RESTART_ROLLING, "Web")
-    tree.pass_time(LEAST_LIMIT_S + 2)
-    (aborted,) = (each.aborted for each in tree.status().agents if each.aborted)
+    tree.command(MemberCommand.RESTART_ROLLING, "Web")
+    tree.pass_time(MIN_OFFER_TIMEOUT_S + 2)
+    (aborted,) = (each.aborted for each in tree.fetch_status().agents if each.aborted)
     assert "not offered within 10 s: balancer/2 " in aborted
     assert aborted.endswith("its request capacity is 0; Web/2 not restarted")
     assert (len(alive(tree)), len(old & alive(tree))) == (2, kept)
@@ -87,7 +87,7 @@ def test__rolling_restart__fails_with_the_reason_of_the_balancer(begin: Start, s
 def test__actor_dies_meanwhile__the_wait_goes_on(begin: Start, actor: str, kept: int) -> None:
     tree = begin(FREE if kept == 2 else STOPS_FIRST, stores=(StoreSpec(endpoints=(("etcd", 2379),)),))
     old, offer = alive(tree), withhold_new(tree)
-    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.command(MemberCommand.RESTART_ROLLING, "Web")
     tree.pass_time(1.0)
     tree.kill(actor)
     tree.pass_time(3.0)
@@ -101,7 +101,7 @@ def test__frontend_that_hangs__is_named(begin: Start) -> None:
     tree = begin(FREE)
     old = alive(tree)
     tree.hang(tree.process_of_actor("balancer/2"))
-    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.command(MemberCommand.RESTART_ROLLING, "Web")
     tree.pass_time(4.0)
     assert old < alive(tree)
     assert tree.shown("Web/1").reason.endswith("the actor balancer/2 does not answer within 1.5 s")
@@ -110,10 +110,10 @@ def test__frontend_that_hangs__is_named(begin: Start) -> None:
 def test__cluster_with_etcd_and_no_balancer__gives_the_followers_of_etcd_a_moment(begin: Start) -> None:
     tree = begin(FREE, balancer=None, stores=(StoreSpec(endpoints=(("etcd", 2379),)),))
     old = alive(tree)
-    tree.command(Command.RESTART_ROLLING, "Web/1")
-    tree.pass_time(FOLLOW_S * 0.9)
+    tree.command(MemberCommand.RESTART_ROLLING, "Web/1")
+    tree.pass_time(PROPAGATION_DELAY_S * 0.9)
     assert old < alive(tree)
-    tree.pass_time(FOLLOW_S)
+    tree.pass_time(PROPAGATION_DELAY_S)
     assert len(old & alive(tree)) == 1
 
 
@@ -121,7 +121,7 @@ def test__members_that_no_balancer_offers__are_replaced_without_delay(begin: Sta
     tree = begin(FREE)
     old = alive(tree)
     tree.world.withholds = lambda *_: True
-    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.command(MemberCommand.RESTART_ROLLING, "Web")
     assert not old & alive(tree)
 
 
@@ -131,7 +131,7 @@ def test__replacement_without_a_trial__waits_without_a_limit(begin: Start, spec:
     tree = begin(spec)
     old, offer = alive(tree), withhold_new(tree)
     tree.reload(replace(tree.spec, agents=(replace(spec, arguments="v2"),)))
-    tree.pass_time(3 * LEAST_LIMIT_S)
+    tree.pass_time(3 * MIN_OFFER_TIMEOUT_S)
     assert len(old & alive(tree)) == kept
     offer()
     tree.pass_time(2.0)
@@ -142,12 +142,14 @@ def try_out(tree: SimpleTree, new: AgentSpec) -> None:
     """Begin a change as the launcher does."""
     spec = replace(tree.spec, agents=(new,))
     steps = plan_change(tree.spec, None, spec, dict.fromkeys(tree.members, RunningMember())).steps
-    tree.send(tree.root, Reload(spec=spec, change=Change(number=2, former=tree.spec, steps=steps)))
+    tree.send(
+        tree.root, ReloadSpec(spec=spec, change=ConfigurationChange(number=2, previous_spec=tree.spec, steps=steps))
+    )
     tree.settle()
 
 
 def verdicts(tree: SimpleTree) -> list[str]:
-    return [each.verdict.fault for each in tree.heard if isinstance(each, ChangeJudged)]
+    return [each.verdict.error for each in tree.heard if isinstance(each, ChangeJudged)]
 
 
 CHANGES = {
@@ -174,7 +176,7 @@ def test__change__is_good_only_when_its_processes_are_offered(
         tree.pass_time(1.0)
         assert verdicts(tree) == [""]
     else:
-        tree.pass_time(LEAST_LIMIT_S + 1)
+        tree.pass_time(MIN_OFFER_TIMEOUT_S + 1)
         (failure,) = verdicts(tree)
         assert failure.startswith(f"{new.agent_type}/1: its new process was not offered within 10 s: balancer/2 ")
         assert len(old & alive(tree)) == kept
@@ -201,7 +203,7 @@ def test__at_rest__nobody_is_asked(begin: Start) -> None:
 
 def test__drained_agent__may_change_to_a_version_that_is_withheld(begin: Start) -> None:
     tree = begin(FREE)
-    tree.command(Command.DRAIN, "Web")
+    tree.command(MemberCommand.DRAIN, "Web")
     withhold_new(tree)
     try_out(tree, replace(FREE, arguments="v2"))
     assert verdicts(tree) == [""]
@@ -211,10 +213,10 @@ def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers() -> 
     sent: list[Any] = []
     owner, registry = TreeActor(), ActorAddress(None)
     owner.send = lambda _, message: sent.append(message.registrations)
-    old, new = ({"Web/1": registrations_of(FREE, 5001, incarnation)} for incarnation in (1, 2))
+    old, new = ({"Web/1": build_registrations(FREE, 5001, incarnation)} for incarnation in (1, 2))
     registrations = AgentRegistrations(owner, "Web")
-    registrations.introduce(registry, 1, old)
-    registrations.switch("Web/1")
+    registrations.attach_registry(registry, 1, old)
+    registrations.switch_to_successor("Web/1")
     registrations.update(new)
-    registrations.introduce(registry, 2, new)
+    registrations.attach_registry(registry, 2, new)
     assert sent == [old["Web/1"]] * 2

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from support.simple_tree import FIRST_PORT, SimpleTree, agent, cluster, simple_tree
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.location import ClientTls, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -201,6 +201,6 @@ def test__changed_host_name__every_member_has_one_location_while_they_are_replac
 
 def test__drained_or_stopped_member__is_not_registered_by_a_change(begin: Begin) -> None:
     tree = begin(SPEC)
-    tree.command(Command.DRAIN, "Worker/1")
+    tree.command(MemberCommand.DRAIN, "Worker/1")
     tree.reload(CHANGES["use_tls"])
     assert sorted(here(tree)) == [5002, 6001]

@@ -11,19 +11,19 @@ from unit.actors.told_people import People, receiver
 from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import ConfigureAgent
-from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.actors.metrics.families import Build, Findings, families_of
+from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.cli.doctor import clusters
-from quaestor_actors.core.metrics.exposition import exposition
+from quaestor_actors.core.metrics.exposition import render_metrics
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.tree import silence
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
-from quaestor_actors.operations.views.status import ClusterStatus, cluster_document, status_listing
+from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
 from quaestor_actors.operations.waiting import waiting
 from quaestor_actors.operations.waiting.goals import WantedState
-from quaestor_actors.web.overview import SeenHost, host_part, overview_of
+from quaestor_actors.web.overview import HostObservation, build_host_overview, build_overview
 
 OTHER = agent("Other", count=1, first_port=6001)
 REASON = "its supervisor does not answer; was serving"
@@ -37,7 +37,7 @@ def ask_status(tree):
 
 
 def last_published(tree):
-    changes = (each for each in tree.heard if isinstance(each, Changed))
+    changes = (each for each in tree.heard if isinstance(each, TreeChanged))
     return {member.member: member.state for change in changes for member in change.members}
 
 
@@ -56,7 +56,7 @@ def silent(start):
 def test__first_status_after_the_carrier_has_hung__has_unknown_members_with_their_age(silent):
     tree, view = silent
     assert {(each.state, each.reason) for each in view.members} == {("unknown", REASON)}
-    assert TreeActor.outside.wall_clock() - view.members[0].since == pytest.approx(2.9)
+    assert TreeActor.env.wall_clock() - view.members[0].since == pytest.approx(2.9)
     assert set(last_published(tree).values()) == {"unknown"}
     tree.go_on(tree.process_of_actor("agents"))
     tree.pass_time(2.0)
@@ -65,19 +65,23 @@ def test__first_status_after_the_carrier_has_hung__has_unknown_members_with_thei
 
 def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
     _, view = silent
-    now = TreeActor.outside.wall_clock()
+    now = TreeActor.env.wall_clock()
     status = ClusterStatus(tree=view, launcher_pid=1, now=now)
     host = HostView(name="", address="", state="here", since=now, reason="", tree=view, is_current=True)
-    assert "0/3 members serving, 3 unknown" in status_listing(status).head[0]
-    assert {each["state"] for each in cluster_document(status)["members"]} == {"unknown"}
+    assert "0/3 members serving, 3 unknown" in build_status_listing(status).header_lines[0]
+    assert {each["state"] for each in build_cluster_document(status)["members"]} == {"unknown"}
     for wanted in (WantedState.SERVING, WantedState.STOPPED):
-        assert len(waiting.look_at([host], (), wanted, now=now).blockers) == 3
-    (finding,) = clusters._failing(tmp_path, view)
+        assert len(waiting.find_wait_blockers([host], (), wanted, now=now).blockers) == 3
+    (finding,) = clusters._check_failing_members(tmp_path, view)
     assert "is unknown" in finding.what
-    metrics = exposition(families_of(view, build=Build(version="", python=""), tally=lambda _: [], found=Findings()))
+    metrics = render_metrics(
+        build_metric_families(
+            view, build=BuildInfo(version="", python=""), read_counters=lambda _: [], measurements=HostMeasurements()
+        )
+    )
     assert 'quaestor_members{agent="Worker",state="unknown"} 2' in metrics
     assert 'quaestor_members{agent="Worker",state="serving"} 0' in metrics
-    page = overview_of([host_part(SeenHost(view=host), now)])
+    page = build_overview([build_host_overview(HostObservation(view=host), now)])
     assert {each["state"] for each in page["members"].values()} == {"unknown"}
     assert {(each["severity"], each["why"]) for each in page["problems"]} == {
         ("error", "its supervisor does not answer")
@@ -91,7 +95,7 @@ def test__hung_carrier_that_nobody_asks_about__is_published_and_stays_unknown_un
     tree.pass_time(6.0)
     assert last_published(tree) == {"Worker/1": "unknown"}
     tree.pass_time(10.0)
-    states = [member.state for each in tree.heard[heard:] if isinstance(each, Changed) for member in each.members]
+    states = [member.state for each in tree.heard[heard:] if isinstance(each, TreeChanged) for member in each.members]
     assert (states[0], states[-1], states.count("unknown")) == ("unknown", "serving", 1)
 
 
@@ -99,10 +103,10 @@ def test__carrier_that_works__has_more_time(start, monkeypatch):
     tree = start(agent(count=1))
     tree.pass_time(1.5)
     tree.hang(tree.process_of_actor("agents"))
-    working = ProcessActivity(processor_s=1.0, waits=True)
-    monkeypatch.setattr(TreeActor, "outside", replace(TreeActor.outside, activity_of=lambda _: working))
+    working = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True)
+    monkeypatch.setattr(TreeActor, "env", replace(TreeActor.env, read_activity=lambda _: working))
     assert ask_status(tree).members[0].state == "serving"
-    tree.pass_time(silence.BUSY_S)
+    tree.pass_time(silence.BUSY_ANSWER_TIMEOUT_S)
     assert ask_status(tree).members[0].state == "unknown"
 
 
@@ -111,7 +115,7 @@ def test__carrier_that_is_replaced_at_once__makes_nothing_unknown(start):
     tree.kill("agents")
     tree.pass_time(10.0)
     assert "unknown" not in {
-        member.state for each in tree.heard if isinstance(each, Changed) for member in each.members
+        member.state for each in tree.heard if isinstance(each, TreeChanged) for member in each.members
     }
 
 
@@ -119,8 +123,8 @@ def test__supervisor_that_keeps_crashing__is_an_incident_of_its_agent_alone(star
     tree = start(agent(count=1), OTHER, notify=(receiver(),))
     people = People(tree)
     with monkeypatch.context() as patch:
-        patch.delattr(AgentSupervisor, "_begin")
-        tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))
+        patch.delattr(AgentSupervisor, "_start_agent")
+        tree.send(tree.parse_address("agent/Worker"), ConfigureAgent(plan=None))
         tree.pass_time(120.0)
         assert tree.states == {"Worker/1": "unknown", "Other/1": "serving"}
         (message,) = people.messages
@@ -134,9 +138,10 @@ def test__carrier_that_sleeps_between_its_steps__has_more_time(start, monkeypatc
     tree.pass_time(1.5)
     tree.hang(tree.process_of_actor("agents"))
     outside = replace(
-        TreeActor.outside, activity_of=lambda _: ProcessActivity(processor_s=tree.clock.now() / 10, waits=False)
+        TreeActor.env,
+        read_activity=lambda _: ProcessActivity(cpu_s=tree.clock.now() / 10, is_waiting_for_cpu_or_disk=False),
     )
-    monkeypatch.setattr(TreeActor, "outside", outside)
+    monkeypatch.setattr(TreeActor, "env", outside)
     assert ask_status(tree).members[0].state == "serving"
 
 

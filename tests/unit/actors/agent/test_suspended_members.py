@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 
 Start = Callable[..., SimpleTree]
 
@@ -17,7 +17,7 @@ def test__suspended_member_is_stopped__goes_on_and_ends_in_order(start: Start) -
     member = tree.member("Worker/1")
     member.code_when_asked = 0
     tree.hang(member)
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     assert member.signals == [signal.SIGSTOP, signal.SIGTERM, signal.SIGCONT]
     assert tree.shown("Worker/1").state == "stopped"
     assert "exited with code 0" in tree.shown("Worker/1").reason
@@ -26,5 +26,5 @@ def test__suspended_member_is_stopped__goes_on_and_ends_in_order(start: Start) -
 def test__member_that_runs__hears_the_polite_signal_alone(start: Start) -> None:
     tree = start(agent(count=1))
     member = tree.member("Worker/1")
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     assert signal.SIGCONT not in member.signals

@@ -7,17 +7,17 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.actors.alerts.alert_conditions import (
-    STEADY_S,
-    TOGETHER_S,
-    LastViews,
-    known_hosts,
-    of_cluster,
-    of_hosts,
-    without_repeated,
+    RECOVERY_PERIOD_S,
+    SAME_INCIDENT_WINDOW_S,
+    LatestViews,
+    compute_expected_hosts,
+    find_cluster_conditions,
+    find_lost_host_conditions,
+    suppress_duplicate_conditions,
 )
 from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
-from quaestor_actors.core.alerts.incidents import Trouble
-from quaestor_actors.core.hosts.membership import LEFT
+from quaestor_actors.core.alerts.incidents import AlertCondition
+from quaestor_actors.core.hosts.membership import LEFT_REASON
 
 NOW = 10_000.0
 AWAY = RegistryView(store="etcd at h:2379", state="degraded", since=NOW, reason="refused", locations=0, registered=0)
@@ -34,8 +34,8 @@ def hosts(*states: str, since: float = 0.0, reason: str = "") -> dict[str, HostV
 
 def found(*states: str, own: str, known: str = "a1 a2 a3", since: float = 0.0) -> list[str]:
     """Return what a host reports of others, and with a question mark what it cannot tell."""
-    told = of_hosts(hosts(*states, since=since), frozenset(known.split()), own=own, at=NOW)
-    return [each.subject if isinstance(each, Trouble) else f"{each}?" for each in told]
+    told = find_lost_host_conditions(hosts(*states, since=since), frozenset(known.split()), own=own, at=NOW)
+    return [each.subject if isinstance(each, AlertCondition) else f"{each}?" for each in told]
 
 
 def test__lost_hosts__are_reported_by_the_first_that_is_there() -> None:
@@ -49,23 +49,23 @@ def test__awaited_host__is_lost_only_if_it_should_be_there() -> None:
 
 
 def test__host_that_is_back__is_not_well_at_once() -> None:
-    assert found("here", "joined", "joined", own="a1", since=NOW - STEADY_S + 1) == ["host a2?", "host a3?"]
-    assert found("here", "joined", "joined", own="a1", since=NOW - STEADY_S) == []
+    assert found("here", "joined", "joined", own="a1", since=NOW - RECOVERY_PERIOD_S + 1) == ["host a2?", "host a3?"]
+    assert found("here", "joined", "joined", own="a1", since=NOW - RECOVERY_PERIOD_S) == []
 
 
 def test__host_that_leaves_in_order__need_not_be_there() -> None:
-    there = known_hosts(hosts("here", "joined", "joined"), frozenset())
+    there = compute_expected_hosts(hosts("here", "joined", "joined"), frozenset())
     assert there == {"a2", "a3"}
-    assert known_hosts(hosts("here", "lost", "joined"), there) == there
-    assert known_hosts(hosts("here", "lost", "joined", reason=LEFT), there) == {"a3"}
-    assert known_hosts(hosts("here", "awaited"), there) == {"a2"}
+    assert compute_expected_hosts(hosts("here", "lost", "joined"), there) == there
+    assert compute_expected_hosts(hosts("here", "lost", "joined", reason=LEFT_REASON), there) == {"a3"}
+    assert compute_expected_hosts(hosts("here", "awaited"), there) == {"a2"}
 
 
 @pytest.mark.parametrize(
     ("registry", "is_current", "is_told"),
     [
         (AWAY, True, False),
-        (replace(AWAY, since=NOW - TOGETHER_S), True, True),
+        (replace(AWAY, since=NOW - SAME_INCIDENT_WINDOW_S), True, True),
         (replace(AWAY, state="following"), True, True),
         (AWAY, False, True),
     ],
@@ -76,6 +76,6 @@ def test__etcd_without_an_answer__is_told_by_one_host(
     tree = TreeView(cluster="c", actors=(), agents=(), members=(), balancer_address=None, registry=registry)
     others = hosts("joined", "here")
     others["a1"] = replace(others["a1"], tree=tree, is_current=is_current)
-    own = of_cluster(AWAY, None, None, at=NOW)
-    told, _ = without_repeated(own, LastViews(hosts=others), own="a2", at=NOW)
-    assert isinstance(told, Trouble) is is_told
+    own = find_cluster_conditions(AWAY, None, None, at=NOW)
+    told, _ = suppress_duplicate_conditions(own, LatestViews(hosts=others), own="a2", at=NOW)
+    assert isinstance(told, AlertCondition) is is_told

@@ -10,8 +10,8 @@ import pytest
 from support.simple_tree import SimpleTree, agent
 from unit.actors.told_people import People, receiver
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.launcher import ConfigurationNoted
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.launcher import ShowConfiguration
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
@@ -43,7 +43,7 @@ def test__member_that_is_given_up__is_told_until_it_is_well(start: Start) -> Non
     (message,) = people.messages
     assert message.reason == tree.shown("Worker/1").reason
     assert message.command == "quaestor explain Worker/1 --cluster hello"
-    tree.command(Command.START, "Worker/1")
+    tree.command(MemberCommand.START, "Worker/1")
     tree.pass_time(20.0)
     assert len(people.heard) == 1
     tree.pass_time(20.0)
@@ -75,12 +75,12 @@ def test__what_an_operator_does__alerts_nobody(start: Start) -> None:
     tree = start(agent(count=4), notify=(receiver(unhealthy_s=0.0),))
     people = People(tree)
     for command in (
-        Command.STOP,
-        Command.START,
-        Command.DRAIN,
-        Command.START,
-        Command.RESTART,
-        Command.RESTART_ROLLING,
+        MemberCommand.STOP,
+        MemberCommand.START,
+        MemberCommand.DRAIN,
+        MemberCommand.START,
+        MemberCommand.RESTART,
+        MemberCommand.RESTART_ROLLING,
     ):
         tree.command(command, "Worker")
         tree.pass_time(50.0)
@@ -114,7 +114,7 @@ def noted(tree: SimpleTree, number: int, result: str, reason: str = "") -> None:
     view = ConfigurationView(
         number=number, result=result, reason=reason, at=tree.clock.wall_clock(), by="jo", how="", former=None
     )
-    tree.send(tree.root, ConfigurationNoted(view=view))
+    tree.send(tree.root, ShowConfiguration(view=view))
     tree.pass_time(10.0)
 
 
@@ -137,7 +137,7 @@ def test__failed_configurations__are_told_until_one_is_good(start: Start) -> Non
 def test__refused_files__are_told_after_a_while(start: Start) -> None:
     tree = start(agent(), notify=(receiver(),))
     people = People(tree)
-    refusal = tree.folder / "refused.txt"
+    refusal = tree.directory / "refused.txt"
     refusal.write_text("agents[0].ports: expected a list\nand more")
     tree.pass_time(50.0)
     assert people.heard == []
@@ -172,7 +172,7 @@ def test__restart_between_decision_and_message__loses_and_repeats_nothing(start:
     tree.processes.spawn_faults = ["No such file"] * 2
     tree.processes.crash(tree.member("Worker/1"))
     tree.pass_time(20.0)
-    saved = json.loads((tree.folder / "logs" / "alerts.json").read_text())
+    saved = json.loads((tree.directory / "logs" / "alerts.json").read_text())
     assert len(saved["receivers"]["ops"]["letters"]) == 1
     tree.kill(killed)
     people.problem = ""
@@ -181,7 +181,7 @@ def test__restart_between_decision_and_message__loses_and_repeats_nothing(start:
     tree.kill(killed)
     tree.pass_time(60.0)
     assert len(people.heard) == 1
-    tree.command(Command.START, "Worker/1")
+    tree.command(MemberCommand.START, "Worker/1")
     tree.kill(killed)
     tree.pass_time(60.0)
     assert len(people.heard) == 2
@@ -198,4 +198,4 @@ def test__changed_receivers__go_on_with_what_they_know(start: Start) -> None:
     assert people.heard == ["trigger: Worker/1 was given up"] * 2
     tree.reload(replace(tree.spec, notify=()))
     tree.pass_time(10.0)
-    assert "notifier" not in {actor.name for actor in tree.status().actors}
+    assert "notifier" not in {actor.name for actor in tree.fetch_status().actors}

@@ -16,7 +16,7 @@ Start = Callable[..., SimpleTree]
 def test__registrations_in_several_messages__the_balancer_waits_for_all_and_drops_removed_ones(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(registry_actor, "MAX_REGISTRATIONS", 1)
+    monkeypatch.setattr(registry_actor, "MAX_REGISTRATIONS_PER_MESSAGE", 1)
     spec = agent(count=3)
     tree = start(spec)
     tree.kill("balancer")

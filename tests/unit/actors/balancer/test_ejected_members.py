@@ -11,11 +11,11 @@ from support.simple_tree import SimpleTree, agent
 from testbed.event_rings import events_in
 from unit.actors.told_people import People, receiver
 
-from quaestor_actors.actors.alerts.alert_conditions import STEADY_S, LastViews
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.alerts.alert_conditions import RECOVERY_PERIOD_S, LatestViews
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.adapters.balancing.balancer import BalancerStatus
-from quaestor_actors.core.balancing.ejection import Calls, Ejection, MemberErrors
+from quaestor_actors.core.balancing.ejection import CallCounts, Ejection, MemberErrors
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.spec import BalancerSpec
 
@@ -30,8 +30,8 @@ class Shop:
         self.tree, self.people, self.errors = tree, People(tree), MemberErrors()
 
     def eject(self) -> None:
-        ejection = Ejection(since=self.tree.clock.now(), own=Calls(10, 9), siblings=Calls(40, 0))
-        self.errors = MemberErrors(total=Calls(50, 9), error_rate=0.9, ejection=ejection)
+        ejection = Ejection(since=self.tree.clock.now(), own_calls=CallCounts(10, 9), sibling_calls=CallCounts(40, 0))
+        self.errors = MemberErrors(total_calls=CallCounts(50, 9), error_rate=0.9, ejection=ejection)
 
     def forget(self) -> None:
         self.errors = MemberErrors()
@@ -40,7 +40,7 @@ class Shop:
 @pytest.fixture
 def shop(start: Start, monkeypatch: pytest.MonkeyPatch) -> Shop:
     made = Shop(start(agent(), notify=(receiver(unhealthy_s=20.0),), balancer=BalancerSpec(frontends=2)))
-    usual = RecordingBalancer.status
+    usual = RecordingBalancer.build_status
 
     def status(balancer: RecordingBalancer) -> BalancerStatus:
         found = usual(balancer)
@@ -50,8 +50,8 @@ def shop(start: Start, monkeypatch: pytest.MonkeyPatch) -> Shop:
         )
         return replace(found, locations=tuple(locations))
 
-    monkeypatch.setattr(RecordingBalancer, "status", status)
-    made.tree.pass_time(STEADY_S + 5)
+    monkeypatch.setattr(RecordingBalancer, "build_status", status)
+    made.tree.pass_time(RECOVERY_PERIOD_S + 5)
     return made
 
 
@@ -64,7 +64,7 @@ def test__ejection_that_lasts__is_told_once_with_its_rate_until_the_member_recov
     reason = "ejected with an error rate of 90%: 9 of 10 calls failed, and 0 of 40 on other members"
     assert shop.people.messages[0].reason == reason
     shop.forget()
-    shop.tree.pass_time(STEADY_S + 10)
+    shop.tree.pass_time(RECOVERY_PERIOD_S + 10)
     assert [each.action for each in shop.people.messages] == ["trigger", "resolve"]
 
 
@@ -79,7 +79,7 @@ def test__short_ejection__alerts_nobody(shop: Shop) -> None:
 def test__ejected_member_that_is_stopped__is_over_at_once(shop: Shop) -> None:
     shop.eject()
     shop.tree.pass_time(30.0)
-    shop.tree.command(Command.STOP, "Worker/2")
+    shop.tree.command(MemberCommand.STOP, "Worker/2")
     shop.tree.pass_time(10.0)
     assert [each.action for each in shop.people.messages] == ["trigger", "resolve"]
 
@@ -97,10 +97,10 @@ def test__restart_that_forgets_the_ejection_for_a_while__tells_nothing_again(sho
 
 
 def test__while_a_balancer_does_not_answer__an_ejected_member_is_not_well() -> None:
-    views = LastViews(last_ejected={"Worker/2": 0.0})
+    views = LatestViews(last_ejected_at={"Worker/2": 0.0})
     for at, is_complete in ((100.0, False), (110.0, True)):
-        views.take_loads(LoadsReply(request_id="", loads=(), is_complete=is_complete), at=at)
-        assert "Worker/2" in views.last_ejected
+        views.update_ejections(LoadsReply(request_id="", loads=(), is_complete=is_complete), at=at)
+        assert "Worker/2" in views.last_ejected_at
 
 
 def test__ejection_and_recovery__are_one_event_each(shop: Shop) -> None:
@@ -112,7 +112,7 @@ def test__ejection_and_recovery__are_one_event_each(shop: Shop) -> None:
         for balancer in shop.tree.world.balancers:
             balancer._on_notice(notice)
         shop.tree.pass_time(1.0)
-    events = events_in(shop.tree.folder / "logs" / "cluster.events")
+    events = events_in(shop.tree.directory / "logs" / "cluster.events")
     assert [(each.before, each.after, each.reason) for each in events if each.subject.endswith(":5002")][-2:] == [
         ("offered", "ejected", "why"),
         ("ejected", "restored", "it has its full share of the calls again"),

@@ -14,7 +14,7 @@ from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import Rejection
-from quaestor_actors.core.xds.stream import ALL
+from quaestor_actors.core.xds.stream import WILDCARD
 
 Start = Callable[..., SimpleTree]
 WITH_XDS = BalancerSpec(frontends=2, xds=XdsSpec(port=18000))
@@ -29,7 +29,7 @@ def listed(tree: SimpleTree, *about: str) -> XdsClientsReply:
 
 
 def events(tree: SimpleTree) -> list[Event]:
-    return [each for each in ClusterEvents(tree.folder / "logs").added() if each.after == "rejected"]
+    return [each for each in ClusterEvents(tree.directory / "logs").read_new_events() if each.after == "rejected"]
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def tree(start: Start) -> SimpleTree:
 def test__clients_of_all_balancers__are_listed_with_rejections_first(tree: SimpleTree) -> None:
     tree.world.balancers[0].clients = (
         client(1, connected_s=1),
-        client(2, services=(ALL, "Old"), unserved=("Old",), connected_s=3),
+        client(2, services=(WILDCARD, "Old"), unserved=("Old",), connected_s=3),
     )
     tree.world.balancers[1].clients = (
         client(3, rejections=(BAD_POLICY,)),
@@ -50,14 +50,14 @@ def test__clients_of_all_balancers__are_listed_with_rejections_first(tree: Simpl
     reply = listed(tree)
     found = [(each.address.rpartition(":")[2], each.unserved) for each in reply.clients]
     assert found == [("3", ()), ("1", ()), ("2", ()), ("4", ("Wroker",))]
-    assert reply.clients[2].services == (ALL,)
+    assert reply.clients[2].services == (WILDCARD,)
     assert (reply.clients[0].rejections[0].resource, reply.left_out) == ("Worker", 0)
-    assert tree.status().xds_address == "localhost:18000"
+    assert tree.fetch_status().xds_address == "localhost:18000"
 
 
 def test__service_or_address__only_its_clients(tree: SimpleTree) -> None:
     rejecting = client(3, services=(), rejections=(BAD_POLICY,))
-    envoy = client(4, services=(ALL,))
+    envoy = client(4, services=(WILDCARD,))
     tree.world.balancers[0].clients = (client(1), client(2, services=("Report",)), rejecting, envoy)
     for about in ("Worker", "localhost:5001"):
         assert [each.address[-1] for each in listed(tree, about).clients] == ["3", "1", "4"]
@@ -83,7 +83,7 @@ def test__texts_of_clients__are_short_lines(tree: SimpleTree) -> None:
 
 
 def test__more_clients_than_fit__are_counted(tree: SimpleTree, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(xds_clients, "ROOM", 1000)
+    monkeypatch.setattr(xds_clients, "MAX_REPLY_CHARS", 1000)
     for balancer in tree.world.balancers:
         greedy = client(1, services=1000 * ("Worker",), connected_s=0)
         balancer.clients = (greedy, *(client(port, node_id=100 * "x") for port in range(2, 10)))
@@ -109,4 +109,4 @@ def test__rejection__is_one_event_of_its_service(tree: SimpleTree) -> None:
 
 def test__no_balancer_or_no_xds__no_clients(start: Start) -> None:
     tree = start(agent())
-    assert (listed(tree).clients, tree.status().xds_address) == ((), None)
+    assert (listed(tree).clients, tree.fetch_status().xds_address) == ((), None)

@@ -13,36 +13,38 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts.hosts_actor import PATIENCE_S, HostsActor
-from quaestor_actors.actors.messages.hosts import PassedOn, StartHosts
-from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.actors.messages.user_actor import FindElsewhere, FindHere, Located
-from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
-from quaestor_actors.core.hosts.membership import HOST, ROOT
+from quaestor_actors.actors.hosts.hosts_actor import HOST_TIMEOUT_S, HostsActor
+from quaestor_actors.actors.messages.hosts import ForwardedRequest, StartHosts
+from quaestor_actors.actors.messages.supervision import ActorIdentity
+from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.hosts.membership import HOST_CAPABILITY, ROOT_CAPABILITY
 from quaestor_actors.core.spec import HostSpec
 
 NAMES = ("a1", "a2", "a3")
 HOSTS = tuple(HostSpec(name=name, address=f"10.0.0.{name[1]}") for name in NAMES)
-WORKS = ActorStanding()
-UNKNOWN = ActorStanding(trouble=Trouble.UNKNOWN, reason="there is none")
+WORKS = ActorAvailability()
+UNKNOWN = ActorAvailability(trouble=ActorProblem.UNKNOWN, reason="there is none")
 
 
 class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
     """The root of a host: it answers whether the actor works there, or is silent."""
 
-    says: dict[str, ActorStanding]
+    says: dict[str, ActorAvailability]
     asked: list[str]
     name = ""
 
     def receiveMessage(self, message: Any, sender: Any) -> None:
         if isinstance(message, str):
             self.name = message
-        elif isinstance(message, FindHere):
+        elif isinstance(message, FindActorOnThisHost):
             Root.asked.append(self.name)
             if (standing := Root.says.get(self.name)) is not None:
                 name = f"{message.name}@{self.name}"
                 address = self.myAddress if standing.trouble is None else None
-                self.send(sender, Located(request_id=message.request_id, name=name, standing=standing, address=address))
+                self.send(
+                    sender, FindActorReply(request_id=message.request_id, name=name, standing=standing, address=address)
+                )
 
 
 class World:
@@ -51,14 +53,14 @@ class World:
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system = system
         Root.says, Root.asked = {}, []
-        self.roots = {name: system.create(Root) for name in NAMES}
+        self.roots = {name: system.create_actor(Root) for name in NAMES}
         for name, root in self.roots.items():
             system.send(root, name)
-        self.hosts = system.create(HostsActor)
+        self.hosts = system.create_actor(HostsActor)
         start = StartHosts(
-            identity=Identity(cluster="c", name="hosts", incarnation=1),
+            identity=ActorIdentity(cluster="c", name="hosts", incarnation=1),
             hosts=HOSTS,
-            own="a1",
+            own_host="a1",
             directory=folder,
             log_directory=folder,
         )
@@ -72,20 +74,20 @@ class World:
 
     def heard(self, name: str, *, there: bool = True) -> None:
         address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
-        said = {HOST: name, ROOT: self.roots[name]}
+        said = {HOST_CAPABILITY: name, ROOT_CAPABILITY: self.roots[name]}
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 
-    def find(self, host: str = "") -> Located | None:
+    def find(self, host: str = "") -> FindActorReply | None:
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
-        question = FindElsewhere(request_id="q", name="T", host=host)
-        self.system.send(self.hosts, PassedOn(request=question, reply_to=external))
+        question = FindActorOnOtherHosts(request_id="q", name="T", host=host)
+        self.system.send(self.hosts, ForwardedRequest(request=question, reply_to=external))
         self.settle()
         return self.answer
 
     @property
-    def answer(self) -> Located | None:
-        found = [one for one in self.system.heard if isinstance(one, Located)]
+    def answer(self) -> FindActorReply | None:
+        found = [one for one in self.system.heard if isinstance(one, FindActorReply)]
         assert all(one.request_id == "q" for one in found)
         return found[-1] if found else None
 
@@ -124,17 +126,17 @@ def test__host_where_it_does_not_work__its_reason_is_returned(world: World) -> N
 
 def test__silent_host__is_waited_for_until_the_time_is_over(world: World) -> None:
     assert world.find("a2") is None
-    world.system.clock.advance(PATIENCE_S, at_due=world.settle)
+    world.system.clock.advance(HOST_TIMEOUT_S, at_due=world.settle)
     world.settle()
     assert world.answer is not None
-    expected = ActorStanding(trouble=Trouble.AWAY, reason="a2 is there, and does not answer")
+    expected = ActorAvailability(trouble=ActorProblem.AWAY, reason="a2 is there, and does not answer")
     assert world.answer.standing == expected
 
 
 def test__lost_host__is_reported_at_once_also_while_it_is_waited_for(world: World) -> None:
     assert world.find("a2") is None
     world.heard("a2", there=False)
-    lost = ActorStanding(trouble=Trouble.LOST, reason="a2 is lost: not heard any more")
+    lost = ActorAvailability(trouble=ActorProblem.LOST, reason="a2 is lost: not heard any more")
     assert world.answer is not None
     assert world.answer.standing == lost
     Root.says = {"a3": UNKNOWN}

@@ -11,7 +11,7 @@ from testbed.event_rings import events_in
 
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.grants import Grant, RunningChanged
+from quaestor_actors.core.hosts.grants import Grant, RunningSlotsChanged
 from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, Slot, StoreSpec
 from quaestor_actors.core.store import KeyValue, Put, StoreUnavailableError
 from quaestor_actors.daemon.root.events import RING_NAME
@@ -41,13 +41,13 @@ def begin(start: Start) -> Start:
 
 
 def keys(tree: SimpleTree) -> dict[str, KeyValue]:
-    listing = tree.world.loop.run_until_complete(tree.world.store.range(cluster_keys.prefix_of("hello")))
+    listing = tree.world.loop.run_until_complete(tree.world.store.range(cluster_keys.build_cluster_prefix("hello")))
     return {entry.key: entry for entry in listing.entries}
 
 
 def claims(tree: SimpleTree) -> dict[Slot, int]:
     """Return the claims with their fencing tokens."""
-    found = ((cluster_keys.claimed_by("hello", key), entry) for key, entry in keys(tree).items())
+    found = ((cluster_keys.parse_claim_key("hello", key), entry) for key, entry in keys(tree).items())
     return {slot: entry.create_revision for slot, entry in found if slot is not None}
 
 
@@ -55,7 +55,7 @@ def check(tree: SimpleTree) -> None:
     """Check that all members run here under claims."""
     assert tree.states == {"Cron/1": "serving", "Cron/2": "serving", "Worker/1": "serving"}
     assert claims(tree).keys() == {ONE, TWO}
-    view = tree.status().coordination
+    view = tree.fetch_status().coordination
     assert view is not None
     assert (view.coordinator, view.hosts, view.trouble) == ("a1", ("a1",), "")
     assert [(place.member, place.host, place.claimed_by) for place in view.places] == [
@@ -134,12 +134,12 @@ def test__store_that_does_not_answer__floating_members_end_before_the_lease_and_
         assert tree.members.keys() == {"Cron/1", "Cron/2", "Worker/1"}
         tree.pass_time(1.2)
         assert tree.members.keys() == {"Worker/1"}
-        view = tree.status().coordination
+        view = tree.fetch_status().coordination
         assert view is not None
         assert (view.trouble, view.coordinator) == ("no answer", "")
     tree.pass_time(30.0)
     check(tree)
-    events = events_in(tree.folder / "logs" / RING_NAME)
+    events = events_in(tree.directory / "logs" / RING_NAME)
     changes = [(each.subject, each.before, each.after) for each in events if each.kind is EventKind.HOST]
     assert changes == [
         ("coordinator", None, "a1"),
@@ -177,10 +177,10 @@ def test__hanging_coordinator__no_member_starts_after_the_end_of_the_term(begin:
 
 def test__member_that_is_placed_elsewhere__is_released_after_its_end(begin: Start) -> None:
     tree = begin()
-    moved = Put(key=cluster_keys.slot_key("hello", TWO), value="a2")
+    moved = Put(key=cluster_keys.build_slot_key("hello", TWO), value="a2")
     # The other host is present, and a coordinator has placed the member there.
     tree.world.loop.run_until_complete(
-        tree.world.store.transact([Put(key=cluster_keys.host_key("hello", "a2"), value="a2"), moved])
+        tree.world.store.transact([Put(key=cluster_keys.build_host_key("hello", "a2"), value="a2"), moved])
     )
     tree.pass_time(15.0)
     assert tree.states == {"Cron/1": "serving", "Worker/1": "serving"}
@@ -196,16 +196,16 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys(begin: Start, s
     # The stop must wait neither for the end of the lease nor for an actor that waits in vain.
     tree.pass_time(1.0)
     assert tree.has_stopped
-    places = {cluster_keys.slot_key("hello", slot) for slot in (ONE, TWO)}
-    assert set(keys(tree)) == {cluster_keys.agreement_key("hello"), *places}
+    places = {cluster_keys.build_slot_key("hello", slot) for slot in (ONE, TWO)}
+    assert set(keys(tree)) == {cluster_keys.build_agreement_key("hello"), *places}
     assert not tree.members
     assert not [each for each in tree.processes.alive if each.name == "warden"]
-    assert not (tree.folder / "agents" / "floating.term").exists()
+    assert not (tree.directory / "agents" / "floating.term").exists()
 
 
 def test__late_grant_of_a_dead_coordinator__is_ignored(begin: Start) -> None:
     tree = begin()
-    tree.send(tree.root, Grant(number=1, slots={}))
+    tree.send(tree.root, Grant(number=1, tokens_by_slot={}))
     tree.pass_time(5.0)
     check(tree)
     assert len(tree.spawned) == 3
@@ -213,14 +213,15 @@ def test__late_grant_of_a_dead_coordinator__is_ignored(begin: Start) -> None:
 
 def test__late_message_of_the_root__is_corrected_by_the_next_one(begin: Start) -> None:
     tree = begin()
-    tree.fates[RunningChanged] = "doubled"
+    tree.fates[RunningSlotsChanged] = "doubled"
     tree.processes.exit(tree.member("Cron/1"))
     tree.pass_time(5.0)
     check(tree)
 
 
 @pytest.mark.parametrize(
-    ("name", "prefix"), [("coordinator", cluster_keys.prefix_of("hello") + "hosts/"), ("registry", "services/")]
+    ("name", "prefix"),
+    [("coordinator", cluster_keys.build_cluster_prefix("hello") + "hosts/"), ("registry", "services/")],
 )
 def test__actor_that_keeps_crashing__its_lease_ends_and_the_first_that_works_has_a_new_one(
     begin: Start, name: str, prefix: str
@@ -241,5 +242,5 @@ def test__actor_that_keeps_crashing__its_lease_ends_and_the_first_that_works_has
 
 def test__floating_members__are_neither_to_add_nor_to_remove(begin: Start) -> None:
     """`apply` waits for such members, and the configuration does not say which ones run here."""
-    shown = begin().status()
+    shown = begin().fetch_status()
     assert (len(shown.members), shown.to_add, shown.to_remove) == (3, (), ())

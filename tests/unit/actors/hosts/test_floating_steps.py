@@ -10,7 +10,7 @@ import pytest
 from support.simple_tree import SimpleTree, agent
 from support.tree_changes import TreeChanges
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.hosts import cluster_keys, step_record
 from quaestor_actors.core.hosts.grants import StepOutcome, StepResult
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -24,7 +24,9 @@ T = TypeVar("T")
 HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="10.0.0.2"))
 STORE = StoreSpec(endpoints=(("etcd", 2379),), lease_ttl_s=10.0)
 STEP = "Migrate/1"
-CLAIM, RECORD = (key("hello", Slot("Migrate", 1)) for key in (cluster_keys.claim_key, cluster_keys.step_key))
+CLAIM, RECORD = (
+    key("hello", Slot("Migrate", 1)) for key in (cluster_keys.build_claim_key, cluster_keys.build_step_key)
+)
 SUCCEEDED, FAILED, STOPPED = StepOutcome.SUCCEEDED, StepOutcome.FAILED, StepOutcome.STOPPED
 
 
@@ -63,7 +65,7 @@ class Site:
         return [(run.digest, run.host, run.outcome) for run in self._record]
 
     @property
-    def _record(self) -> step_record.Runs:
+    def _record(self) -> step_record.StepRuns:
         return step_record.parse_runs(text) if (text := self.read(RECORD)) else ()
 
     @property
@@ -106,7 +108,7 @@ def site(start: Start) -> Site:
 def test__start__runs_it_under_a_claim_without_a_place__and_then_the_service(start: Start) -> None:
     site = launch(start)
     assert (site.starts, site.read(CLAIM)) == ((1, 0), "a1")
-    assert site.read(cluster_keys.slot_key("hello", Slot("Migrate", 1))) is None
+    assert site.read(cluster_keys.build_slot_key("hello", Slot("Migrate", 1))) is None
     site.end_here(0)
     assert (site.starts, site.read(CLAIM), site.runs) == ((1, 1), None, [("v1", "a1", SUCCEEDED)])
 
@@ -128,18 +130,18 @@ def test__next_start__takes_the_success(site: Site) -> None:
 
 
 def test__change__runs_it_first__and_a_rollback_does_not(site: Site) -> None:
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     assert site.starts == (2, 1)
     site.end_here(0)
     site.changes.commit()
-    site.changes.begin(*release("v1"), goes_back=True)
+    site.changes.choose_start_spec(*release("v1"), goes_back=True)
     site.changes.commit()
     assert (site.starts, site.runs) == ((2, 3), [("v1", "a1", SUCCEEDED), ("v2", "a1", SUCCEEDED)])
 
 
 def test__change__waits_for_the_other_host_and_takes_its_success(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.tree.pass_time(20.0)
     assert site.starts == (1, 1)
     assert site.tree.shown(STEP).reason.endswith("waits for the run on a2")
@@ -150,19 +152,19 @@ def test__change__waits_for_the_other_host_and_takes_its_success(site: Site) -> 
 
 def test__failure_on_the_other_host__fails_the_change__and_the_next_one_runs_it(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.end_there(FAILED, "no such column; exited with code 1")
     assert site.changes.verdict is not None
-    assert site.changes.verdict.fault == f"{STEP}: failed on a2: no such column; exited with code 1"
+    assert site.changes.verdict.error == f"{STEP}: failed on a2: no such column; exited with code 1"
     site.changes.roll_back()
     assert site.starts == (1, 1)
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     assert site.starts == (2, 1)
 
 
 @pytest.mark.parametrize("cause", ["exit code", "time limit"])
 def test__failure_here__is_in_etcd__and_nothing_runs_again(site: Site, cause: str) -> None:
-    site.changes.begin(*release("v2", max_run_s=5.0))
+    site.changes.choose_start_spec(*release("v2", max_run_s=5.0))
     if cause == "exit code":
         site.end_here(3)
     site.tree.pass_time(5.0)
@@ -173,7 +175,7 @@ def test__failure_here__is_in_etcd__and_nothing_runs_again(site: Site, cause: st
 
 def test__other_host_is_lost_in_its_run__this_one_runs_it_after_the_lease(site: Site) -> None:
     site.begin_there("v2", ttl_s=10.0)
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.tree.pass_time(8.0)
     assert site.starts == (1, 1)
     site.tree.pass_time(3.0)
@@ -182,32 +184,32 @@ def test__other_host_is_lost_in_its_run__this_one_runs_it_after_the_lease(site: 
 
 def test__wait__ends_at_the_time_limit(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.begin(*release("v2", max_run_s=5.0))
+    site.changes.choose_start_spec(*release("v2", max_run_s=5.0))
     site.tree.pass_time(5.0)
     assert site.changes.verdict is not None
-    assert site.changes.verdict.fault.endswith("maxRunSeconds (5 s); not started while it waits for the run on a2")
+    assert site.changes.verdict.error.endswith("maxRunSeconds (5 s); not started while it waits for the run on a2")
 
 
 def test__abort_while_it_waits__nothing_runs_when_the_claim_is_free(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.changes.roll_back()
     site.end_there(STOPPED)
     assert (site.starts, site.read(CLAIM), site.tree.shown(STEP).completed) == ((1, 1), None, True)
 
 
 def test__abort_while_it_runs__the_run_keeps_its_claim_and_its_success_counts(site: Site) -> None:
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.changes.roll_back()
     assert site.read(CLAIM) == "a1"
     site.end_here(0)
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.changes.commit()
     assert site.starts == (2, 2)
 
 
 def test__lease_is_lost_in_a_run__it_is_killed__and_no_failure_is_in_etcd(site: Site) -> None:
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     store, loop = site.tree.world.store, site.tree.world.loop
     loop.run_until_complete(store.revoke(loop.run_until_complete(store.range(CLAIM)).entries[0].lease))
     site.tree.pass_time(3.0)
@@ -216,10 +218,10 @@ def test__lease_is_lost_in_a_run__it_is_killed__and_no_failure_is_in_etcd(site: 
 
 
 def test__operator__runs_it_again__and_a_stopped_run_is_no_failure(site: Site) -> None:
-    site.tree.command(Command.RESTART, "Migrate")
+    site.tree.command(MemberCommand.RESTART, "Migrate")
     site.tree.pass_time(1.0)
     assert (site.starts, site.read(CLAIM)) == ((2, 1), "a1")
-    site.tree.command(Command.STOP, "Migrate")
+    site.tree.command(MemberCommand.STOP, "Migrate")
     site.tree.pass_time(1.0)
     assert (site.read(CLAIM), site.runs[-1]) == (None, ("v1", "a1", STOPPED))
 
@@ -227,7 +229,7 @@ def test__operator__runs_it_again__and_a_stopped_run_is_no_failure(site: Site) -
 @pytest.mark.parametrize("name", ["coordinator", "agent/Migrate"])
 def test__actor_is_killed_while_it_waits__it_goes_on_waiting(site: Site, name: str) -> None:
     site.begin_there("v2")
-    site.changes.begin(*release("v2"))
+    site.changes.choose_start_spec(*release("v2"))
     site.tree.kill(name)
     site.tree.pass_time(3.0)
     site.end_there(SUCCEEDED)
@@ -254,7 +256,7 @@ def test__ordinary_floating_agent_becomes_a_step__it_runs_once(start: Start, ver
     tree.pass_time(2.0)
     site = Site(tree, TreeChanges(tree))
     site.end_here(0)
-    site.changes.begin(*release(version))
+    site.changes.choose_start_spec(*release(version))
     site.end_here(0)
     site.changes.commit()
     assert (site.starts, site.runs) == ((2, 1), [(version, "a1", SUCCEEDED)])

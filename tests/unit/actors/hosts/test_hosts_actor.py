@@ -13,15 +13,15 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts.hosts_actor import GREETING_S, LOADS_S, HostsActor
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.hosts.hosts_actor import GREETING_TIMEOUT_S, LOADS_TIMEOUT_S, HostsActor
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
     EVERY_HOST,
-    PATIENCE_S,
+    HOST_TIMEOUT_S,
+    ForwardedRequest,
     HostsReply,
     HostsRequest,
-    PassedOn,
     StartHosts,
 )
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
@@ -29,17 +29,17 @@ from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest, XdsClientsRequest
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
-from quaestor_actors.core.crossing import CAPABILITY, SPOKEN
-from quaestor_actors.core.hosts.membership import FAREWELL, HOST, ROOT
+from quaestor_actors.core.hosts.membership import FAREWELL_CAPABILITY, HOST_CAPABILITY, ROOT_CAPABILITY
 from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion
 from quaestor_actors.core.spec import HostSpec
+from quaestor_actors.core.wire_message import PROTOCOL_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 
 NAMES = ("a1", "a2", "a3")
 HOSTS = tuple(HostSpec(name=name, address=f"10.0.0.{name[1]}") for name in NAMES)
 STATUS = StatusRequest(request_id="")
-STOP = CommandRequest(request_id="", command=Command.STOP, selectors=("W/1",))
+STOP = CommandRequest(request_id="", command=MemberCommand.STOP, selectors=("W/1",))
 
 
 class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
@@ -82,14 +82,14 @@ class World:
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system, self.folder = system, folder
         Root.silent, Root.asked = set(), []
-        self.roots = {name: system.create(Root) for name in NAMES}
+        self.roots = {name: system.create_actor(Root) for name in NAMES}
         for name, root in self.roots.items():
             system.send(root, name)
-        self.hosts = system.create(HostsActor)
+        self.hosts = system.create_actor(HostsActor)
         start = StartHosts(
-            identity=Identity(cluster="c", name="hosts", incarnation=1),
+            identity=ActorIdentity(cluster="c", name="hosts", incarnation=1),
             hosts=HOSTS,
-            own="a1",
+            own_host="a1",
             directory=folder,
             log_directory=folder,
         )
@@ -109,15 +109,15 @@ class World:
     def heard(self, name: str, *, there: bool = True, **capabilities: Any) -> None:
         """Have the actor system notify the actor that a host has come or gone."""
         address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
-        said = {HOST: name, ROOT: self.roots[name], **capabilities}
+        said = {HOST_CAPABILITY: name, ROOT_CAPABILITY: self.roots[name], **capabilities}
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 
-    def ask(self, *asks: tuple[str, Any], patience_s: float = PATIENCE_S) -> str:
+    def ask(self, *asks: tuple[str, Any], patience_s: float = HOST_TIMEOUT_S) -> str:
         self._requests += 1
         request = HostsRequest(request_id=str(self._requests), asks=asks, patience_s=patience_s)
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
-        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
         return request.request_id
 
@@ -125,17 +125,17 @@ class World:
         """Ask about services. Each host objects to the one with its own name."""
         request = OffersRequest(request_id="", questions=tuple(OfferQuestion(service=s, address="") for s in services))
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
-        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
-        self.pass_time(PATIENCE_S)
+        self.pass_time(HOST_TIMEOUT_S)
         return [one for one in self.system.heard if isinstance(one, OffersReply)][-1].objections
 
     def ask_loads(self) -> LoadsReply:
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
         request = LoadsRequest(request_id="", addresses=("a1:1",))
-        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
-        self.pass_time(LOADS_S)
+        self.pass_time(LOADS_TIMEOUT_S)
         return [one for one in self.system.heard if isinstance(one, LoadsReply)][-1]
 
     def reply(self, request_id: str) -> HostsReply | None:
@@ -242,7 +242,7 @@ def test__late_answer__is_kept_and_not_sent(world: World) -> None:
 
 
 def test__hosts_come_and_go__is_an_event(world: World) -> None:
-    world.heard("a3", there=False, **{FAREWELL: True})
+    world.heard("a3", there=False, **{FAREWELL_CAPABILITY: True})
     told = [(one.subject, one.before, one.after, one.reason) for one in events_in(world.folder / "hosts.events")]
     assert told == [
         ("a2", "awaited", "joined", "its actors are at 10.0.0.2:7071"),
@@ -256,7 +256,7 @@ def test__hosts_come_and_go__is_an_event(world: World) -> None:
 def test__records__are_read_on_request(world: World) -> None:
     external = world.system._base.actorRegistry["System:ExternalRequester"].address
     request = EventsRequest(request_id="e", selectors=("a2",))
-    world.system.send(world.hosts, PassedOn(request=request, reply_to=external))
+    world.system.send(world.hosts, ForwardedRequest(request=request, reply_to=external))
     world.settle()
     (reply,) = [one for one in world.system.heard if isinstance(one, EventsReply)]
     assert [(event.subject, event.after) for event in reply.events] == [("a2", "joined")]
@@ -264,7 +264,7 @@ def test__records__are_read_on_request(world: World) -> None:
 
 def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(world: World) -> None:
     world.heard("a3", there=False)
-    world.heard("a3", **{CAPABILITY: (7, 8)})
+    world.heard("a3", **{PROTOCOL_CAPABILITY: (7, 8)})
     Root.asked.clear()
     views = world.views(world.ask((EVERY_HOST, STATUS)))
     reason = "speaks versions 7 to 8 of the messages between hosts, this one 1 to 3"
@@ -292,7 +292,7 @@ def test__request_that_takes_long__has_as_much_time_as_it_says(world: World) -> 
 def test__host_of_the_first_release__gets_no_later_request__and_is_named(
     world: World, request_: ConfigurationRequest | XdsClientsRequest, reason: str
 ) -> None:
-    world.heard("a2", **{CAPABILITY: (1, 2)})
+    world.heard("a2", **{PROTOCOL_CAPABILITY: (1, 2)})
     Root.silent = {"a2"}
     Root.asked.clear()
     asked = world.ask((EVERY_HOST, request_))
@@ -305,11 +305,11 @@ def test__host_of_the_first_release__gets_no_later_request__and_is_named(
 
 def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> None:
     for name in ("a2", "a3"):
-        world.heard(name, **{CAPABILITY: SPOKEN})
+        world.heard(name, **{PROTOCOL_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
     assert world.find_objections("a1", "a2", "a3") == ("", "on a2, withheld", "on a3, withheld")
     Root.silent = {"a3"}
     assert world.find_objections("Web") == ("host a3: does not answer within 1 s",)
-    world.heard("a3", **{CAPABILITY: SPOKEN, ROOT: None})
+    world.heard("a3", **{PROTOCOL_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS, ROOT_CAPABILITY: None})
     assert world.find_objections("Web") == ("host a3: its root is being started",)
     world.heard("a3", there=False)
     assert world.find_objections("Web") == ("",)
@@ -317,17 +317,17 @@ def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> No
 
 @pytest.mark.parametrize("versions", [(1, 2), (7, 8)])
 def test__offers__a_host_that_cannot_answer_is_not_asked(world: World, versions: tuple[int, int]) -> None:
-    world.heard("a2", **{CAPABILITY: versions})
+    world.heard("a2", **{PROTOCOL_CAPABILITY: versions})
     assert world.find_objections("a2") == ("",)
     assert ("a2", "OffersRequest") not in Root.asked
 
 
 def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> None:
     for name in ("a2", "a3"):
-        world.heard(name, **{CAPABILITY: SPOKEN})
+        world.heard(name, **{PROTOCOL_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
     request = OffersRequest(request_id="", questions=(), watched=(("Web", "a1:5001"),))
     external = world.system._base.actorRegistry["System:ExternalRequester"].address
-    world.system.send(world.hosts, PassedOn(request=request, reply_to=external))
+    world.system.send(world.hosts, ForwardedRequest(request=request, reply_to=external))
     world.settle()
     (reply,) = (each for each in world.system.heard if isinstance(each, OffersReply))
     assert [each.source.strip() for each in reply.counted] == ["a2", "a3"]
@@ -336,5 +336,5 @@ def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> Non
 def test__offers__a_new_actor_waits_for_the_first_greetings(world: World) -> None:
     restarted = World(world.system, world.folder)
     assert restarted.find_objections("Web") == ("host a2: not heard yet",)
-    restarted.pass_time(GREETING_S)
+    restarted.pass_time(GREETING_TIMEOUT_S)
     assert restarted.find_objections("Web") == ("",)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.actors.hosts.record_replies import PAGE_BYTES, answer
+from quaestor_actors.actors.hosts.record_replies import PAGE_BYTES, answer_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
@@ -18,7 +18,7 @@ EVENT = Event(at=1.0, kind=EventKind.MEMBER, subject="W/1", before=None, after="
 
 def events(directory: Path, *selectors: str, page_bytes: int = PAGE_BYTES, **more: object) -> EventsReply:
     request = EventsRequest(request_id="7", selectors=selectors, **more)  # type: ignore[arg-type]  # the fields' types are mixed
-    reply = answer(directory, request, page_bytes=page_bytes)
+    reply = answer_request(directory, request, page_bytes=page_bytes)
     assert isinstance(reply, EventsReply)
     assert reply.request_id == "7"
     return reply
@@ -26,7 +26,7 @@ def events(directory: Path, *selectors: str, page_bytes: int = PAGE_BYTES, **mor
 
 def outputs(directory: Path, *selectors: str, page_bytes: int = PAGE_BYTES, **more: object) -> OutputReply:
     request = OutputRequest(request_id="7", selectors=selectors, **more)  # type: ignore[arg-type]  # the fields' types are mixed
-    reply = answer(directory, request, page_bytes=page_bytes)
+    reply = answer_request(directory, request, page_bytes=page_bytes)
     assert isinstance(reply, OutputReply)
     return reply
 

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.actors.hosts.record_replies import answer
+from quaestor_actors.actors.hosts.record_replies import answer_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.adapters.output.output_file import OutputFile
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.operations.periods import ALWAYS, Period
-from quaestor_actors.operations.queries.output_of_hosts import Lines, in_order, lines_of
+from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
+from quaestor_actors.operations.queries.output_of_hosts import OutputLines, extract_remote_lines, merge_by_time
 
 AHEAD_S = 3600.0
 
@@ -24,14 +24,14 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
     member = AppendingProcess(tmp_path / "W-1.log")
     output = OutputFile(tmp_path / "W-1.log", member.id)
     member.says("one")
-    output.look()
+    output.check_file()
     output.close()
     member.end()
     now = time.time() + AHEAD_S
 
     def found(**period: float) -> MemberOutput:
         request = OutputRequest(request_id="7", selectors=("W/1",), asked_at=now, **period)  # type: ignore[arg-type]  # the fields' types are mixed
-        reply = answer(tmp_path, request)
+        reply = answer_request(tmp_path, request)
         assert isinstance(reply, OutputReply)
         return reply.outputs[0]
 
@@ -43,21 +43,26 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
 def test__events_of_a_period__end_with_it(tmp_path: Path) -> None:
     event = Event(at=0, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
     EventLog(tmp_path / "W.events").append([event])
-    reply = answer(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
+    reply = answer_request(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
     assert isinstance(reply, EventsReply)
     assert reply.events == ()
 
 
 def test__host_of_an_earlier_version__its_lines_have_no_times(capsys: pytest.CaptureFixture[str]) -> None:
     output = MemberOutput(member="W/1", path="", lines=(b"a", b"b"), position=OutputPosition(offset=0, rotated=None))
-    assert lines_of("W/1@a2", output, ALWAYS) == [Lines("W/1@a2", None, (b"a", b"b"))]
-    assert lines_of("W/1@a2", output, Period(since=1.0)) == []
+    assert extract_remote_lines("W/1@a2", output, UNLIMITED_PERIOD) == [OutputLines("W/1@a2", None, (b"a", b"b"))]
+    assert extract_remote_lines("W/1@a2", output, Period(since=1.0)) == []
     assert capsys.readouterr().err == (
         "quaestor: left out: W/1@a2: its host is of an earlier version, and sends no times\n"
     )
 
 
 def test__lines_of_several_members__are_in_order_and_each_keeps_its_own() -> None:
-    first = [Lines("a", 1.0, [b"1"]), Lines("a", None, [b"2"]), Lines("a", 5.0, [b"3"]), Lines("a", 4.0, [b"4"])]
-    second = [Lines("b", None, [b"5"]), Lines("b", 3.0, [b"6"]), Lines("b", 6.0, [b"7"])]
-    assert b"".join(text for lines in in_order([first, second]) for text in lines.texts) == b"5126347"
+    first = [
+        OutputLines("a", 1.0, [b"1"]),
+        OutputLines("a", None, [b"2"]),
+        OutputLines("a", 5.0, [b"3"]),
+        OutputLines("a", 4.0, [b"4"]),
+    ]
+    second = [OutputLines("b", None, [b"5"]), OutputLines("b", 3.0, [b"6"]), OutputLines("b", 6.0, [b"7"])]
+    assert b"".join(text for lines in merge_by_time([first, second]) for text in lines.texts) == b"5126347"

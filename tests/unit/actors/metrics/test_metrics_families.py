@@ -9,26 +9,26 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.listings import TROUBLED, actor
 
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, LoadView, TreeView
-from quaestor_actors.actors.metrics.families import Build, Findings, families_of
+from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.adapters.machine.host_usage import HostUsage
-from quaestor_actors.adapters.members.session_usage import Total
-from quaestor_actors.core.agent.restart_kind import KINDS, RestartKind
-from quaestor_actors.core.metrics.exposition import exposition
-from quaestor_actors.core.metrics.tallies import (
-    DISCOVER,
-    EMPTY_SLOT,
-    OF_METHOD,
-    PROBE,
-    discover_file,
-    probes_file,
-    restarts_file,
+from quaestor_actors.adapters.members.session_usage import SessionTotal
+from quaestor_actors.core.agent.restart_kind import RESTART_KINDS, RestartKind
+from quaestor_actors.core.metrics.counter_files import (
+    DISCOVER_BUCKETS,
+    EMPTY_ANSWERS_SLOT,
+    PROBE_BUCKETS,
+    SLOTS_PER_METHOD,
+    build_discover_file_name,
+    build_probes_file_name,
+    build_restarts_file_name,
 )
+from quaestor_actors.core.metrics.exposition import render_metrics
 
-BUILD = Build(version="0.1.0", python="3.11.2")
-NOTHING = Findings()
+BUILD = BuildInfo(version="0.1.0", python="3.11.2")
+NOTHING = HostMeasurements()
 
 
-def scraped(tree: TreeView, found: Findings = NOTHING, **counted: dict[int, float]) -> dict[str, Metric]:
+def scraped(tree: TreeView, found: HostMeasurements = NOTHING, **counted: dict[int, float]) -> dict[str, Metric]:
     """Return the families of a tree whose tally files have these numbers."""
     files = {name.replace("__", "."): numbers for name, numbers in counted.items()}
 
@@ -36,7 +36,7 @@ def scraped(tree: TreeView, found: Findings = NOTHING, **counted: dict[int, floa
         numbers = files.get(name.removesuffix(".tally").replace("-", "_"), {})
         return [numbers.get(index, 0.0) for index in range(max(numbers, default=-1) + 1)]
 
-    text = exposition(families_of(tree, build=BUILD, tally=tally, found=found))
+    text = render_metrics(build_metric_families(tree, build=BUILD, read_counters=tally, measurements=found))
     return {family.name: family for family in text_string_to_metric_families(text)}
 
 
@@ -73,7 +73,7 @@ def test__members__by_agent_and_state() -> None:
 
 
 def test__restarts__of_each_member_by_kind() -> None:
-    numbers = {len(KINDS) + KINDS.index(RestartKind.UNHEALTHY): 3.0}
+    numbers = {len(RESTART_KINDS) + RESTART_KINDS.index(RestartKind.UNHEALTHY): 3.0}
     restarts = scraped(TROUBLED.tree, Worker__restarts=numbers)["quaestor_member_restarts"]
     assert value(restarts, member="Worker/2", reason="unhealthy") == 3
     assert value(restarts, member="Worker/1", reason="unhealthy") == 0
@@ -93,7 +93,7 @@ def test__series__end_with_their_agent() -> None:
 
 
 def test__probes__are_a_histogram_of_the_agent() -> None:
-    probes = scraped(TROUBLED.tree, Worker__probes={PROBE.slot_of(0.004): 2.0, PROBE.sum_slot: 0.008})
+    probes = scraped(TROUBLED.tree, Worker__probes={PROBE_BUCKETS.find_slot(0.004): 2.0, PROBE_BUCKETS.sum_slot: 0.008})
     family = probes["quaestor_probe_duration_seconds"]
     assert value(family, "_count", agent="Worker") == 2
     assert value(family, "_sum", agent="Worker") == 0.008
@@ -104,7 +104,11 @@ def test__probes__are_a_histogram_of_the_agent() -> None:
 def test__discover__by_frontend_and_method() -> None:
     frontends = (actor("balancer", "root"), actor("balancer/2", "root"))
     tree = replace(TROUBLED.tree, actors=(TROUBLED.tree.actors[0], *frontends))
-    numbers = {OF_METHOD: 7.0, OF_METHOD + EMPTY_SLOT: 1.0, OF_METHOD + DISCOVER.sum_slot: 0.25}
+    numbers = {
+        SLOTS_PER_METHOD: 7.0,
+        SLOTS_PER_METHOD + EMPTY_ANSWERS_SLOT: 1.0,
+        SLOTS_PER_METHOD + DISCOVER_BUCKETS.sum_slot: 0.25,
+    }
     families = scraped(tree, discover_2=numbers)
     times, empty = families["quaestor_discover_duration_seconds"], families["quaestor_discover_empty"]
     assert value(times, "_count", frontend="balancer/2", method="DiscoverTopServices") == 7
@@ -142,9 +146,9 @@ def test__actors__their_restarts_and_the_start() -> None:
 
 
 def test__usage__of_members_and_their_host() -> None:
-    usage = {4121: Total(cpu_s=12.5, memory_bytes=1000), 1: Total(cpu_s=1, memory_bytes=1)}
+    usage = {4121: SessionTotal(cpu_s=12.5, memory_bytes=1000), 1: SessionTotal(cpu_s=1, memory_bytes=1)}
     machine = HostUsage(cpu_s=99.5, cpus=2, memory_bytes=4000, available_bytes=3000)
-    families = scraped(TROUBLED.tree, Findings(usage=usage, machine=machine))
+    families = scraped(TROUBLED.tree, HostMeasurements(usage=usage, machine=machine))
     assert value(families["quaestor_member_cpu_seconds"], agent="Worker", member="Worker/1") == 12.5
     assert value(families["quaestor_member_memory_bytes"]) == 1000
     assert value(families["quaestor_host_cpu_seconds"]) == 99.5
@@ -160,7 +164,7 @@ def test__load__of_members_that_the_balancer_offers() -> None:
         LoadView(service="Greeter", address="localhost:5163", standing="withheld", load=None),
         LoadView(service="Greeter", address="localhost:9999", standing="offered", load=0.5),
     ]
-    (sample,) = scraped(TROUBLED.tree, Findings(loads=loads))["quaestor_member_load"].samples
+    (sample,) = scraped(TROUBLED.tree, HostMeasurements(loads=loads))["quaestor_member_load"].samples
     assert sample.labels == {"agent": "Worker", "member": "Worker/1", "service": "Greeter"}
     assert sample.value == 0.25
 
@@ -168,7 +172,9 @@ def test__load__of_members_that_the_balancer_offers() -> None:
 def test__calls__are_counted_for_each_balancer_and_ejections_are_a_gauge() -> None:
     well = LoadView(service="Greeter", address="localhost:5161", standing="offered", load=0.0, calls=(("", 7, 0),))
     failing = replace(well, address="localhost:5163", calls=(("a1", 10, 4), ("a2", 5, 5)), ejected_at=1.0)
-    families = scraped(TROUBLED.tree, Findings(loads=[well, failing, replace(failing, address="localhost:9999")]))
+    families = scraped(
+        TROUBLED.tree, HostMeasurements(loads=[well, failing, replace(failing, address="localhost:9999")])
+    )
 
     def values(name: str) -> list[tuple[str, str | None, float]]:
         return [(each.labels["member"], each.labels.get("balancer"), each.value) for each in families[name].samples]
@@ -181,7 +187,7 @@ def test__calls__are_counted_for_each_balancer_and_ejections_are_a_gauge() -> No
 def test__hosts__have_joined_or_not() -> None:
     states = {"a1": "here", "a2": "joined", "a3": "lost", "a4": "awaited"}
     hosts = [HostView(name=name, address="", state=state, since=0, reason="") for name, state in states.items()]
-    joined = scraped(TROUBLED.tree, Findings(hosts=hosts))["quaestor_host_joined"]
+    joined = scraped(TROUBLED.tree, HostMeasurements(hosts=hosts))["quaestor_host_joined"]
     assert {sample.labels["host"]: sample.value for sample in joined.samples} == {"a2": 1, "a3": 0, "a4": 0}
 
 
@@ -193,11 +199,16 @@ def test__configuration__has_one_result() -> None:
 
 
 def test__certificates__by_file() -> None:
-    families = scraped(TROUBLED.tree, Findings(certificates={"/etc/server.pem": (1e9, 2e9)}))
+    families = scraped(TROUBLED.tree, HostMeasurements(certificates={"/etc/server.pem": (1e9, 2e9)}))
     assert value(families["quaestor_certificate_not_before_timestamp_seconds"], file="/etc/server.pem") == 1e9
     assert value(families["quaestor_certificate_not_after_timestamp_seconds"], file="/etc/server.pem") == 2e9
 
 
 def test__files__are_named_after_their_numbers() -> None:
-    names = {restarts_file("W"), probes_file("W"), discover_file(1), discover_file(2)}
+    names = {
+        build_restarts_file_name("W"),
+        build_probes_file_name("W"),
+        build_discover_file_name(1),
+        build_discover_file_name(2),
+    }
     assert names == {"W.restarts.tally", "W.probes.tally", "discover-1.tally", "discover-2.tally"}

@@ -13,11 +13,11 @@ from support.simple_system import EXTERNAL, SimpleSystem
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.operator import RegistryReply
-from quaestor_actors.actors.messages.registry import Announce, ListRegistrations, StartRegistry
-from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.actors.registry.peer_services import HOLD_S, LOOK_S
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, ListRegistrations, StartRegistry
+from quaestor_actors.actors.messages.supervision import ActorIdentity
+from quaestor_actors.actors.registry.peer_services import POLL_INTERVAL_S, SERVICE_RETENTION_S
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
-from quaestor_actors.adapters.peers.joined_services import JoinedService, JoinedServices
+from quaestor_actors.adapters.peers.joined_services import GroupService, GroupServiceSubscription
 from quaestor_actors.core.location import Location, Registration
 
 
@@ -41,7 +41,7 @@ class FakeDaemon:
     def fd(self) -> int:
         return self.news.fd
 
-    def read(self) -> tuple[JoinedService, ...] | None:
+    def read(self) -> tuple[GroupService, ...] | None:
         (found,) = self.news.drain()
         if isinstance(found, Exception):
             raise found
@@ -51,7 +51,7 @@ class FakeDaemon:
         self.system.world.mailboxes.remove(self.news)
 
     def lists(self, *ports: int, pid: int = 100) -> None:
-        self.news.post(tuple(JoinedService(at(port, pid), f"shop/{port}") for port in ports))
+        self.news.post(tuple(GroupService(at(port, pid), f"shop/{port}") for port in ports))
 
 
 def at(port: int, incarnation: int) -> Registration:
@@ -70,10 +70,10 @@ def system() -> Iterator[SimpleSystem]:
 def daemon(system: SimpleSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeDaemon:
     monkeypatch.setenv("QUAESTOR_PEERS_DIR", str(tmp_path))
     daemon = FakeDaemon(system, tmp_path)
-    outside = TreeActor.outside
+    outside = TreeActor.env
     assert isinstance(outside, SimpleOutside)
     assert isinstance(outside.substitutes, dict)
-    outside.substitutes[JoinedServices] = daemon.connect
+    outside.substitutes[GroupServiceSubscription] = daemon.connect
     return daemon
 
 
@@ -92,22 +92,22 @@ class RegistryStory:
 
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system = system
-        self.registry = system.create(RegistryActor)
-        identity = Identity(cluster="hello", name="registry", incarnation=1)
-        self.send(StartRegistry(identity=identity, awaited=frozenset(), directory=folder))
+        self.registry = system.create_actor(RegistryActor)
+        identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
+        self.send_queued(StartRegistry(identity=identity, awaited_owners=frozenset(), directory=folder))
 
-    def send(self, message: object) -> None:
+    def send_queued(self, message: object) -> None:
         self.system.send(self.registry, message)
         pass_time(self.system, 0.0)
 
     def owners(self) -> dict[int, str]:
         """Return the owner of each registered port."""
         pass_time(self.system, 0.0)
-        self.ask()
+        self.add_request()
         return {each.port: each.owner for each in self.replies[-1].registrations}
 
-    def ask(self) -> None:
-        self.send(ListRegistrations(request_id="1", reply_to=self.system._base.actorRegistry[EXTERNAL].address))
+    def add_request(self) -> None:
+        self.send_queued(ListRegistrations(request_id="1", reply_to=self.system._base.actorRegistry[EXTERNAL].address))
 
     @property
     def replies(self) -> list[RegistryReply]:
@@ -124,7 +124,7 @@ def story(system: SimpleSystem, daemon: FakeDaemon, tmp_path: Path) -> RegistryS
 def begin(daemon: FakeDaemon, *ports: int) -> None:
     """Let the daemon begin to listen, and list its services."""
     daemon.socket.touch()
-    pass_time(daemon.system, LOOK_S)
+    pass_time(daemon.system, POLL_INTERVAL_S)
     daemon.lists(*ports)
     pass_time(daemon.system, 0.0)
 
@@ -138,10 +138,12 @@ def test__services_of_groups__are_registered_as_the_daemon_lists_them(story: Reg
 
 
 def test__service_of_an_agent__is_not_taken_twice(story: RegistryStory, daemon: FakeDaemon) -> None:
-    story.send(Announce(owner="Worker", introduction=1, registrations=(replace(at(1, 1), is_local=False),)))
+    story.send_queued(
+        AnnounceRegistrations(owner="Worker", epoch=1, registrations=(replace(at(1, 1), is_local=False),))
+    )
     begin(daemon, 1, 2)
     assert story.owners() == {1: "Worker of hello", 2: "shop/2"}
-    story.send(Announce(owner="Worker", introduction=1, registrations=()))
+    story.send_queued(AnnounceRegistrations(owner="Worker", epoch=1, registrations=()))
     assert story.owners() == {1: "shop/1", 2: "shop/2"}
 
 
@@ -150,13 +152,13 @@ def test__after_the_end_of_the_daemon__services_stay_until_the_next_one_has_had_
 ) -> None:
     begin(daemon, 1, 2)
     daemon.news.post(ConnectionResetError())
-    pass_time(daemon.system, LOOK_S)
+    pass_time(daemon.system, POLL_INTERVAL_S)
     assert story.owners() == {1: "shop/1", 2: "shop/2"}
     # The members join the next daemon one after the other.
     daemon.lists()
     assert story.owners() == {1: "shop/1", 2: "shop/2"}
     daemon.lists(2)
-    pass_time(daemon.system, HOLD_S)
+    pass_time(daemon.system, SERVICE_RETENTION_S)
     assert story.owners() == {2: "shop/2"}
 
 
@@ -165,7 +167,7 @@ def test__unusable_daemon__is_in_the_log_once(
 ) -> None:
     daemon.trouble = PermissionError("it belongs to uid 7")
     daemon.socket.touch()
-    pass_time(daemon.system, 5 * LOOK_S)
+    pass_time(daemon.system, 5 * POLL_INTERVAL_S)
     assert [each.getMessage() for each in caplog.records] == ["cannot connect to the peers daemon: it belongs to uid 7"]
     daemon.trouble = None
     begin(daemon, 1)
@@ -184,7 +186,7 @@ def test__next_registry__awaits_the_list_before_followers_get_a_view(
 ) -> None:
     daemon.socket.touch()
     story = RegistryStory(system, tmp_path)
-    story.ask()
+    story.add_request()
     assert story.replies == []
     daemon.lists(1)
     pass_time(system, 0.0)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from support.simple_system import SimpleSystem
 
-from quaestor_actors.actors.messages.registry import Announce, RegistryReported, StartRegistry
-from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, RegistryReported, StartRegistry
+from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.lease_file import LeaseFile
 from quaestor_actors.core.location import Location, Registration
@@ -43,16 +43,16 @@ def known_locations(system: SimpleSystem) -> int:
 
 def begin(system: SimpleSystem, folder: Path, announced: int) -> None:
     """Start a registry that awaits all owners, and let some of them announce their registrations, one a second."""
-    identity = Identity(cluster="hello", name="registry", incarnation=2)
-    registry = system.create(RegistryActor)
+    identity = ActorIdentity(cluster="hello", name="registry", incarnation=2)
+    registry = system.create_actor(RegistryActor)
     awaited = frozenset(f"A{number}" for number in range(OWNERS))
-    system.send(registry, StartRegistry(identity=identity, awaited=awaited, directory=folder))
+    system.send(registry, StartRegistry(identity=identity, awaited_owners=awaited, directory=folder))
     for number in range(announced):
         pass_time(system, 1.0)
         assert known_locations(system) == 0, "a part of the locations would remove the others"
         location = Location(service_name="S", host_name="localhost", port=5001 + number)
         registrations = (Registration(location=location, incarnation=1),)
-        system.send(registry, Announce(owner=f"A{number}", introduction=1, registrations=registrations))
+        system.send(registry, AnnounceRegistrations(owner=f"A{number}", epoch=1, registrations=registrations))
 
 
 def test__many_owners__followers_get_nothing_before_the_last_one_has_announced(
@@ -80,10 +80,12 @@ def test__lease__is_saved_again_after_the_folder_was_removed_and_a_failure_is_lo
 ) -> None:
     folder = tmp_path / "agents"
     folder.mkdir()
-    registry = system.create(RegistryActor)
-    identity = Identity(cluster="hello", name="registry", incarnation=1)
+    registry = system.create_actor(RegistryActor)
+    identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
     store = StoreSpec(endpoints=(("etcd", 2379),))
-    system.send(registry, StartRegistry(identity=identity, awaited=frozenset(), stores=(store,), directory=folder))
+    system.send(
+        registry, StartRegistry(identity=identity, awaited_owners=frozenset(), stores=(store,), directory=folder)
+    )
     pass_time(system, 5.0)
     lease = LeaseFile(folder).load()
     assert lease is not None

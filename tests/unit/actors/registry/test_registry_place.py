@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.registry import Announce
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations
 from quaestor_actors.actors.messages.view import ActorView
 from quaestor_actors.core.spec import StoreSpec
 
@@ -17,7 +17,7 @@ STORE = StoreSpec(endpoints=(("etcd", 2379),))
 
 
 def shown(tree: SimpleTree) -> dict[str, ActorView]:
-    return {each.name: each for each in tree.status().actors}
+    return {each.name: each for each in tree.fetch_status().actors}
 
 
 def is_beside_agents(tree: SimpleTree) -> bool:
@@ -46,8 +46,8 @@ def test__carrier_dies_while_the_registry_moves__there_is_a_registry(start: Star
 def test__exception_in_the_registry__it_alone_is_replaced_and_clients_notice_nothing(start: Start) -> None:
     tree = start(agent())
     before = tree.discoverable
-    broken = Announce(owner="Worker", introduction=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
-    tree.send(tree.address_of("registry"), broken)
+    broken = AnnounceRegistrations(owner="Worker", epoch=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
+    tree.send(tree.parse_address("registry"), broken)
     while tree.step():
         assert tree.discoverable == before
     tree.pass_time(1.0)

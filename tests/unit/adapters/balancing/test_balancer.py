@@ -27,7 +27,7 @@ from support.grpc_servers import (
 from support.running_balancer import DEADLINE_S, RunningBalancer
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerServing
+from quaestor_actors.adapters.balancing.balancer import BalancerServer, BalancerServing
 from quaestor_actors.adapters.balancing.frontend import FrontendState
 from quaestor_actors.core.balancing.live_view import LocationWithheld
 from quaestor_actors.core.location import Registration
@@ -180,7 +180,7 @@ def test__drain__reports_not_serving_and_stops_listening(start: Start) -> None:
     running.register()
     wait_until(lambda: running.health() == SERVING, DEADLINE_S, "the balancer to serve")
     running.balancer.drain(DEADLINE_S)
-    assert running.balancer.status().state is FrontendState.DRAINING
+    assert running.balancer.build_status().state is FrontendState.DRAINING
     with pytest.raises(grpc.RpcError) as refusal:
         running.all()
     assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
@@ -207,7 +207,7 @@ def test__status__is_plain_data(start: Start, start_worker: StartWorker) -> None
     running.register(one)
     running.expect_offered(one)
     assert running.top(max_count=1) == [worker.port]
-    status = pickle.loads(pickle.dumps(running.balancer.status()))  # noqa: S301 - our own
+    status = pickle.loads(pickle.dumps(running.balancer.build_status()))  # noqa: S301 - our own
     assert (status.host_name, status.port, status.state) == ("127.0.0.1", running.port, FrontendState.SERVING)
     assert status.requests_answered == 1
     (location,) = status.locations
@@ -223,7 +223,7 @@ def test__error_in_the_owner_s_callback__is_a_crash() -> None:
     def on_notice(_notice: object) -> None:
         raise ZeroDivisionError
 
-    balancer = Balancer(BalancerSpec(port=0), on_notice=on_notice, on_crash=crashes.append)
+    balancer = BalancerServer(BalancerSpec(port=0), on_notice=on_notice, on_crash=crashes.append)
     balancer.start()
     balancer.set_registrations([])
     wait_until(lambda: crashes, DEADLINE_S, "the crash")
@@ -233,14 +233,14 @@ def test__error_in_the_owner_s_callback__is_a_crash() -> None:
 
 FORKING = """
 import os, sys, threading
-from quaestor_actors.adapters.balancing.balancer import Balancer
+from quaestor_actors.adapters.balancing.balancer import BalancerServer
 from quaestor_actors.core.spec import BalancerSpec
 
 pid = os.fork()
 if pid == 0:
     crashes = []
     serving = threading.Event()
-    balancer = Balancer(BalancerSpec(port=0), on_notice=lambda notice: serving.set(), on_crash=crashes.append)
+    balancer = BalancerServer(BalancerSpec(port=0), on_notice=lambda notice: serving.set(), on_crash=crashes.append)
     balancer.start()
     balancer.set_registrations([])
     ok = serving.wait(10)

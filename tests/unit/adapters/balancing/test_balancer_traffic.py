@@ -104,7 +104,7 @@ def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack
     wait_until(lambda: running.balancer._engine._polls._waiting, what="the request")
     host = registration(broken.port).location.host_name
     counts = ((broken.port, 20), (sound.port, 0), (1, 20))
-    poll(client_id="a", calls=[{"host_name": host, "port": port, "ended": 20, "failed": n} for port, n in counts])
+    poll(client_id="a", ended_calls=[{"host_name": host, "port": port, "ended": 20, "failed": n} for port, n in counts])
     assert [(each.port, each.share) for each in held.result().members if each.HasField("share")] == [(broken.port, 0)]
     assert [each.registration.location.port for each in running.heard.items if isinstance(each, LocationEjected)] == [
         broken.port
@@ -115,7 +115,7 @@ def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack
 def test__poll_without_news__is_answered_nevertheless(stack, monkeypatch, knows_grpc):
     monkeypatch.setattr(service_polls, "QUIET_HOLD_S", 0.05)
     if not knows_grpc:
-        monkeypatch.setattr(methods, "_GRPC", None)
+        monkeypatch.setattr(methods, "_GRPC_INTERNALS", None)
     _, poll = start(stack, [stack.enter_context(TinyServer())], affinity_key="user")
     first = poll()
     assert (poll(version=first.version), first.affinity_key, len(first.members)) == (first, "user", 1)

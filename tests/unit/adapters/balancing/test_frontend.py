@@ -42,7 +42,7 @@ class Book:
     """A `Discovery` with two locations, which records the requests."""
 
     def __init__(self) -> None:
-        self.is_informed = False
+        self.has_registrations = False
         self.asked: list[tuple[str, str, str, int]] = []
         self.entered = threading.Event()
         self.go_on = threading.Event()
@@ -306,7 +306,7 @@ def test__request_long_before_the_first_view__is_refused_or_answered_from_the_in
         found(running.channel(), service_name="Worker")
     assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
     assert running.book.asked == []
-    running.book.is_informed = True
+    running.book.has_registrations = True
     assert found(running.channel(), service_name="Worker") == list(LOCATIONS)
 
 
@@ -370,14 +370,14 @@ def test__many_requests_before_the_first_view__all_wait_without_a_thread(
 ) -> None:
     if not is_known:
         # As with a version of gRPC whose own code has changed.
-        monkeypatch.setattr(methods, "_GRPC", None)
+        monkeypatch.setattr(methods, "_GRPC_INTERNALS", None)
     monkeypatch.setattr(frontend, "FIRST_VIEW_TIMEOUT_S", 60.0)
     running = start()
     stub = service_discovery_pb2_grpc.ServiceDiscoveryGrpcStub(running.channel())
     threads = threading.active_count()
     message = service_discovery_pb2.DiscoverServicesRequest(service_name="Worker")
     calls = [stub.DiscoverTopServices.future(message, timeout=DEADLINE_S) for _ in range(100)]
-    waiting = running.frontend._discovery._waiting
+    waiting = running.frontend._discovery._waiting_answers
     wait_until(lambda: len(waiting) == len(calls), DEADLINE_S, "all to wait")
     assert threading.active_count() <= threads + 10
     running.serve()
@@ -414,7 +414,7 @@ def test__watchers_that_leave_while_the_health_changes__do_not_affect_others(sta
 def test__reflection__clients_that_stay_take_no_place_from_requests(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(frontend, "MAX_CONVERSATIONS", 2)
+    monkeypatch.setattr(frontend, "MAX_REFLECTION_STREAMS", 2)
     running = start()
     first = ProtoReflectionDescriptorDatabase(running.channel())
     release = threading.Event()
@@ -446,7 +446,7 @@ class Refused:
 
 
 def test__certificate_that_only_grpc_refuses__is_not_reported_as_a_taken_port(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(frontend, "server_certificate", lambda *_, **__: Refused())
+    monkeypatch.setattr(frontend, "load_server_certificate", lambda *_, **__: Refused())
     with pytest.raises(OperationError, match="gRPC refuses the certificate in one"):
         Running()
 

@@ -21,7 +21,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.tls import server_certificate
+from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import ClientTls, Registration
 from quaestor_actors.core.spec import BalancerSpec
@@ -104,19 +104,19 @@ class Watching:
         self._watch = LoadWatch(loop=self._loop, response_timeout_s=response_timeout_s, listener=self)
         self._channels = list[grpc.aio.Channel]()
 
-    def load_asked(self, registration: Registration) -> None:
+    def on_load_requested(self, registration: Registration) -> None:
         self.heard(("asked", registration.location.port))
 
-    def load_reported(self, registration: Registration, report: LoadReport) -> None:
+    def on_load_reported(self, registration: Registration, report: LoadReport) -> None:
         self.heard(("reported", registration.location.port, report.current_requests))
 
-    def load_pushed(self, registration: Registration, report: LoadReport) -> None:
+    def on_load_pushed(self, registration: Registration, report: LoadReport) -> None:
         self.heard(("pushed", registration.location.port, report.current_requests))
 
-    def load_failed(self, registration: Registration, reason: str) -> None:
+    def on_load_failed(self, registration: Registration, reason: str) -> None:
         self.heard(("failed", registration.location.port, reason))
 
-    def load_refused(self, registration: Registration, reason: str) -> None:
+    def on_load_refused(self, registration: Registration, reason: str) -> None:
         self.heard(("refused", registration.location.port, reason))
 
     def start(self, one: Registration) -> None:
@@ -131,7 +131,7 @@ class Watching:
         self._loop.post(lambda: self._watch.stop(one))
 
     def demand(self) -> None:
-        self._loop.post(self._watch.note_demand)
+        self._loop.post(self._watch.record_demand)
 
     def expect(self, *items: tuple[Any, ...]) -> None:
         def are_there() -> bool:
@@ -293,9 +293,9 @@ class WatchedWorker:
             return
         certificate, key = authority.issue("localhost")
         spec = BalancerSpec(certificate=certificate, private_key_file=key, enforce_mutual_tls=True)
-        presented = server_certificate(spec, ca_certificate_file=authority.root_file)
+        presented = load_server_certificate(spec, ca_certificate_file=authority.root_file)
         assert presented is not None
-        self.port = self._server.add_secure_port("127.0.0.1:0", presented.port_credentials())
+        self.port = self._server.add_secure_port("127.0.0.1:0", presented.create_port_credentials())
 
     def __enter__(self) -> Self:
         self._server.start()

@@ -14,7 +14,7 @@ from testbed.waiting import wait_until
 from unit.adapters.plain_servers import AnswerServer
 
 from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationWithheld, ServiceLocations
-from quaestor_actors.core.balancing.objections import Protocols, find_objection
+from quaestor_actors.core.balancing.objections import ProtocolViews, find_objection
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.offer_question import OfferQuestion
@@ -82,11 +82,11 @@ def test__last_location_hands_its_port_over__it_stays_offered(running: RunningBa
         running.expect_offered(location)
         with TinyServer(old.port, report_load=lambda: load_response(capacity=7)) as successor:
             # As a server of the SDK does. Both sockets are in this process, and the second one is the successor's.
-            shared_port.give_to_successor(old.port)
-            old.set("Worker", NOT_SERVING)
+            shared_port.route_to_successor(old.port)
+            old.update_term("Worker", NOT_SERVING)
             wait_until(lambda: (now := running.status_of(location)) and now.report and now.report.request_capacity == 7)
             assert not [each for each in running.heard.items if isinstance(each, LocationWithheld)]
-            successor.set("Worker", NOT_SERVING)
+            successor.update_term("Worker", NOT_SERVING)
             assert "NOT_SERVING" in running.expect_withheld(location)
 
 
@@ -95,17 +95,17 @@ def view_of(*registrations: Registration) -> LiveView:
         each.location: LiveEntry(registration=each, health=Health.SERVING, reports_no_load=True)
         for each in registrations
     }
-    return LiveView(services={("", "Worker"): ServiceLocations().with_exactly(entries)})
+    return LiveView(services={("", "Worker"): ServiceLocations().with_all_entries_replaced(entries)})
 
 
 @pytest.mark.parametrize(("field", "name"), [("is_in_xds", "xDS"), ("has_dns_address", "DNS")])
 def test__location_without_an_ip_address__is_not_offered_yet(field: str, name: str) -> None:
     old, new = registration(1), registration(2)
-    protocols = replace(Protocols(), **{field: old.__eq__})
+    protocols = replace(ProtocolViews(), **{field: old.__eq__})
     objection = find_objection(view_of(old, new), question(new, old), protocols)
     assert objection == f"does not offer Worker at localhost:2 by {name}: its IP address is not known"
 
 
 def test__change_from_tls__does_not_wait_for_xds_which_waits_for_the_old_location_to_leave() -> None:
     old, new = registration(1, use_tls=True), registration(2)
-    assert find_objection(view_of(old, new), question(new, old), Protocols(is_in_xds=old.__eq__)) == ""
+    assert find_objection(view_of(old, new), question(new, old), ProtocolViews(is_in_xds=old.__eq__)) == ""

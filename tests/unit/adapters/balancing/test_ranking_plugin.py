@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking, ranking_of
+from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking, load_ranking_or_default
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded, Original, Ranking
+from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded, OriginalRanking, Ranking
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError
@@ -76,12 +76,14 @@ def write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Write]:
 
 def test__built_in_rankings__get_the_timeout() -> None:
     assert load("least_loaded") == LeastLoaded(recently_used_timeout_s=3.0)
-    assert load("original") == Original(recently_used_timeout_s=3.0)
+    assert load("original") == OriginalRanking(recently_used_timeout_s=3.0)
 
 
 def test__ranking_of__seed__is_used_by_the_default() -> None:
-    assert ranking_of(BalancerSpec(), seed=3) == LeastLoaded(recently_used_timeout_s=5.0, seed=3)
-    assert ranking_of(BalancerSpec(ranking="original"), seed=3) == Original(recently_used_timeout_s=5.0)
+    assert load_ranking_or_default(BalancerSpec(), seed=3) == LeastLoaded(recently_used_timeout_s=5.0, seed=3)
+    assert load_ranking_or_default(BalancerSpec(ranking="original"), seed=3) == OriginalRanking(
+        recently_used_timeout_s=5.0
+    )
 
 
 def test__dotted_path__class_or_function_or_part_of_a_class(write: Write) -> None:
@@ -198,14 +200,14 @@ def test__ranking_of__class_that_cannot_be_loaded_any_more__is_replaced_and_logg
 ) -> None:
     spec = BalancerSpec(ranking="gone_of_a_test:A", recently_used_timeout_s=2.0)
     with caplog.at_level(logging.ERROR):
-        assert ranking_of(spec) == LeastLoaded(recently_used_timeout_s=2.0)
+        assert load_ranking_or_default(spec) == LeastLoaded(recently_used_timeout_s=2.0)
     (line,) = caplog.messages
     assert line.startswith("loadBalancerConfig.ranking: there is no module gone_of_a_test; ")
     assert line.endswith("; ranking by least_loaded until the balancer restarts")
 
 
 def test__ranking_of__usable_class__is_used_without_a_log_line(caplog: pytest.LogCaptureFixture) -> None:
-    assert ranking_of(BalancerSpec(ranking="original")) == Original(recently_used_timeout_s=5.0)
+    assert load_ranking_or_default(BalancerSpec(ranking="original")) == OriginalRanking(recently_used_timeout_s=5.0)
     assert not caplog.messages
 
 

@@ -59,7 +59,7 @@ class SharingProcess:
 
 def process_id(pid: int) -> ProcessId:
     """Return the identity of a live process."""
-    ticks = proc_stat.start_ticks(pid)
+    ticks = proc_stat.read_start_ticks(pid)
     assert ticks is not None
     return ProcessId(pid=pid, start_ticks=ticks)
 

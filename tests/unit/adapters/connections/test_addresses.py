@@ -11,7 +11,7 @@ import pytest
 from testbed.ports import free_port
 
 from quaestor_actors.adapters.connections import addresses
-from quaestor_actors.adapters.connections.addresses import Addresses
+from quaestor_actors.adapters.connections.addresses import AddressResolver
 
 
 @pytest.fixture
@@ -28,16 +28,16 @@ def port_of(server: socket.socket) -> int:
 
 @pytest.mark.parametrize("literal", ["192.0.2.7", "2001:db8::7"])
 def test__a_literal_address__is_returned_as_it_is(literal: str) -> None:
-    assert asyncio.run(Addresses().resolve(literal, 1)) == literal
+    assert asyncio.run(AddressResolver().resolve(literal, 1)) == literal
 
 
 def test__a_name_with_two_addresses__gets_the_one_that_accepts_connections(server: socket.socket) -> None:
-    assert asyncio.run(Addresses().resolve("localhost", port_of(server))) == "::1"
+    assert asyncio.run(AddressResolver().resolve("localhost", port_of(server))) == "::1"
 
 
 def test__a_server_that_came_back_on_another_address__is_found_there(server: socket.socket) -> None:
     async def story() -> list[str]:
-        known, port = Addresses(), port_of(server)
+        known, port = AddressResolver(), port_of(server)
         found = [await known.resolve("localhost", port)]
         server.close()
         with socket.create_server(("127.0.0.1", port)):
@@ -52,15 +52,15 @@ def test__a_server_that_came_back_on_another_address__is_found_there(server: soc
 def test__the_last_look_is_old__the_address_is_returned_and_looked_up_again(
     server: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(addresses, "FRESH_S", 0)
+    monkeypatch.setattr(addresses, "ADDRESS_TTL_S", 0)
 
     async def story() -> list[str]:
-        known, port = Addresses(), port_of(server)
+        known, port = AddressResolver(), port_of(server)
         found = [await known.resolve("localhost", port)]
         server.close()
         with socket.create_server(("127.0.0.1", port)):
             found.append(await known.resolve("localhost", port))
-            await asyncio.gather(*known._looking.values())
+            await asyncio.gather(*known._lookup_tasks.values())
             found.append(await known.resolve("localhost", port))
         return found
 
@@ -74,7 +74,7 @@ def test__no_usable_address__the_reason_is_raised_and_logged_once(
     name: str, reason: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def story() -> None:
-        known, port = Addresses(), free_port()
+        known, port = AddressResolver(), free_port()
         for _ in range(2):
             with pytest.raises(OSError, match=reason):
                 await known.resolve(name, port)
@@ -84,10 +84,10 @@ def test__no_usable_address__the_reason_is_raised_and_logged_once(
 
 
 def test__no_usable_address__the_next_question_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(addresses, "RETRY_S", 0)
+    monkeypatch.setattr(addresses, "FAILED_LOOKUP_TTL_S", 0)
 
     async def story() -> str:
-        known, port = Addresses(), free_port()
+        known, port = AddressResolver(), free_port()
         with pytest.raises(OSError, match="refused"):
             await known.resolve("localhost", port)
         with socket.create_server(("127.0.0.1", port)):
@@ -99,14 +99,14 @@ def test__no_usable_address__the_next_question_tries_again(monkeypatch: pytest.M
 def test__addresses_that_were_not_used_for_long__are_forgotten(
     server: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(addresses, "UNUSED_S", 0)
+    monkeypatch.setattr(addresses, "FORGET_UNUSED_AFTER_S", 0)
 
     async def story() -> int:
-        known = Addresses()
+        known = AddressResolver()
         with socket.create_server(("127.0.0.1", 0)) as other:
             for each in (server, other):
                 await known.resolve("localhost", port_of(each))
-        return len(known._looks)
+        return len(known._results)
 
     assert asyncio.run(story()) == 1
 
@@ -118,7 +118,7 @@ def test__the_name_service_hangs__the_loop_ends_nevertheless(monkeypatch: pytest
     async def story() -> None:
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.001):
-                await Addresses().resolve("db", 5432)
+                await AddressResolver().resolve("db", 5432)
 
     asyncio.run(story())
     answers.set()

@@ -26,7 +26,7 @@ def story(tell: Callable[[ConnectLimit, Enter, list[str]], Awaitable[None]], *, 
         inside: list[str] = []
 
         async def go_in(name: str, size: int) -> None:
-            await connect_limit.enter(size)
+            await connect_limit.acquire(size)
             inside.append(name)
 
         await tell(connect_limit, lambda name, size: asyncio.create_task(go_in(name, size)), inside)
@@ -39,7 +39,7 @@ def test__limit_of_two__the_third_waits_until_one_leaves() -> None:
         tasks = [enter(name, 1) for name in ("one", "two", "three")]
         await settle()
         assert inside == ["one", "two"]
-        connect_limit.leave(1)
+        connect_limit.release(1)
         await asyncio.gather(*tasks)
         assert inside == ["one", "two", "three"]
 
@@ -51,10 +51,10 @@ def test__larger_than_the_limit__enters_alone_and_is_not_overtaken() -> None:
         tasks = [enter("small", 1), enter("large", 5), enter("late", 1)]
         await settle()
         assert inside == ["small"]
-        connect_limit.leave(1)
+        connect_limit.release(1)
         await settle()
         assert inside == ["small", "large"]
-        connect_limit.leave(5)
+        connect_limit.release(5)
         await asyncio.gather(*tasks)
         assert inside == ["small", "large", "late"]
 
@@ -66,7 +66,7 @@ def test__cancelled_while_waiting__occupies_nothing() -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
         await settle()
         cancelled.cancel()
-        connect_limit.leave(1)
+        connect_limit.release(1)
         await asyncio.gather(first, last)
         assert inside == ["first", "last"]
         with pytest.raises(asyncio.CancelledError):
@@ -79,7 +79,7 @@ def test__cancelled_just_after_entering__lets_the_next_one_enter() -> None:
     async def tell(connect_limit: ConnectLimit, enter: Enter, inside: list[str]) -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
         await settle()
-        connect_limit.leave(1)
+        connect_limit.release(1)
         cancelled.cancel()
         await asyncio.gather(first, last)
         assert inside == ["first", "last"]

@@ -14,8 +14,8 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.connections import metrics_server
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.metrics_server import (
-    CONNECTIONS,
-    LONGEST_REQUEST,
+    MAX_CONNECTIONS,
+    MAX_REQUEST_BYTES,
     MetricsServer,
     start_server,
 )
@@ -97,8 +97,8 @@ def test__no_page_in_time__is_503(served: Served) -> None:
         (b"GET /metrics\r\n\r\n", b"400"),
         (b"GET /metrics SPDY/1\r\n\r\n", b"400"),
         (b"\r\n\r\n", b"400"),
-        (b"GET /metrics HTTP/1.1\r\nX: " + b"x" * LONGEST_REQUEST + b"\r\n\r\n", b"431"),
-        (b"x" * (2 * LONGEST_REQUEST), b"431"),
+        (b"GET /metrics HTTP/1.1\r\nX: " + b"x" * MAX_REQUEST_BYTES + b"\r\n\r\n", b"431"),
+        (b"x" * (2 * MAX_REQUEST_BYTES), b"431"),
     ],
 )
 def test__nonsense__is_answered_and_harms_nobody(served: Served, data: bytes, answer: bytes) -> None:
@@ -116,7 +116,7 @@ def test__hang_up__before_or_amid_the_request__harms_nobody(served: Served) -> N
 def test__slow_ones__are_cut_off_and_hold_up_nobody(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(metrics_server, "REQUEST_DEADLINE_S", 0.5)
     with ExitStack() as stack:
-        slow = [stack.enter_context(served.connect()) for _ in range(CONNECTIONS - 1)]
+        slow = [stack.enter_context(served.connect()) for _ in range(MAX_CONNECTIONS - 1)]
         for connection in slow:
             connection.sendall(b"GET /metrics")
         assert served.get()[0] == 200
@@ -129,7 +129,7 @@ def test__slow_ones__are_cut_off_and_hold_up_nobody(served: Served, monkeypatch:
 
 def test__too_many__are_turned_away_until_others_have_gone(served: Served) -> None:
     with ExitStack() as stack:
-        for _ in range(CONNECTIONS):
+        for _ in range(MAX_CONNECTIONS):
             stack.enter_context(served.connect()).sendall(b"GET")
         assert served.say(b"") == b""
     asked = b"GET /metrics HTTP/1.1\r\n\r\n"

@@ -16,10 +16,10 @@ from support.grpc_servers import Heard, TinyServer, reserved_port
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import (
-    Server,
+    ServerTarget,
     connect,
-    connection_failure,
-    server_answers,
+    explain_connection_failure,
+    is_server_responsive,
 )
 from quaestor_actors.errors import OperationError
 
@@ -34,8 +34,8 @@ def loop() -> Iterator[LoopThread]:
     assert heard.items == []
 
 
-def answers(loop: LoopThread, server: Server, *, timeout_s: float = 10.0) -> bool:
-    return loop.call(server_answers(server, timeout_s=timeout_s)).result(20)
+def answers(loop: LoopThread, server: ServerTarget, *, timeout_s: float = 10.0) -> bool:
+    return loop.call(is_server_responsive(server, timeout_s=timeout_s)).result(20)
 
 
 @contextmanager
@@ -77,7 +77,7 @@ def test__own_files_are_unusable__server_counts_as_alive(loop: LoopThread) -> No
     assert answers(loop, ("localhost:1", broken))
 
 
-def failure(loop: LoopThread, server: Server) -> str | None:
+def failure(loop: LoopThread, server: ServerTarget) -> str | None:
     """Return why a server cannot be connected to."""
 
     async def fail() -> str | None:
@@ -85,7 +85,7 @@ def failure(loop: LoopThread, server: Server) -> str | None:
             try:
                 await channel.unary_unary("/some.Service/Method")(b"", timeout=10)
             except grpc.aio.AioRpcError as error:
-                return connection_failure(channel, error)
+                return explain_connection_failure(channel, error)
         raise AssertionError("the call has succeeded")
 
     return loop.call(fail()).result(20)

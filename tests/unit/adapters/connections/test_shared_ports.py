@@ -26,7 +26,7 @@ from unit.adapters.health_watching import Watching
 from unit.adapters.plain_servers import OFTEN_S, Probing, command, http, tcp
 
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
-from quaestor_actors.adapters.connections.tls import channel_credentials
+from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthTiming
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member.state import Health
@@ -121,7 +121,7 @@ def sleeper() -> Iterator[ProcessId]:
 
 @pytest.mark.parametrize("kind", [Kind.GRPC, Kind.GRPC_WITH_TLS, Kind.GRPC_AIO])
 def test__grpc__each_process_answers_for_itself(pair: Pair, watching: Watching, kind: Kind) -> None:
-    credentials = partial(channel_credentials, ca_certificate_file=pair.root_file)
+    credentials = partial(load_channel_credentials, ca_certificate_file=pair.root_file)
     keys = {"credentials": credentials} if kind is Kind.GRPC_WITH_TLS else {}
     # Several times, because the kernel gives each connection to either process.
     wanted = {f"{health} {number}": health for health in pair.ids for number in range(4)}
@@ -146,7 +146,7 @@ def test__http__each_process_answers_for_itself(pair: Pair, probing: Probing, ki
 
 def test__wrong_certificate__names_the_shared_port(pair: Pair, watching: Watching, probing: Probing) -> None:
     process = pair.ids[Health.SERVING]
-    watching.add("one", pair.ports[Kind.GRPC_WITH_TLS], credentials=channel_credentials, process=process)
+    watching.add("one", pair.ports[Kind.GRPC_WITH_TLS], credentials=load_channel_credentials, process=process)
     detail = watching.expect(Health.UNREACHABLE).detail
     assert detail.startswith("CERTIFICATE_VERIFY_FAILED")
     assert detail.endswith(f" (connection to localhost:{pair.ports[Kind.GRPC_WITH_TLS]})")
@@ -155,7 +155,7 @@ def test__wrong_certificate__names_the_shared_port(pair: Pair, watching: Watchin
 
 
 def test__process_hangs__the_answers_of_the_other_one_do_not_count(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.health.grpc_health.SIGN_OF_LIFE_S", 0.3)
+    monkeypatch.setattr("quaestor_actors.adapters.health.grpc_health.MIN_LIVENESS_TIMEOUT_S", 0.3)
     timing = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1)
     with closing(Watching(timing)) as watching:
         watching.add("well", pair.ports[Kind.GRPC], process=pair.ids[Health.SERVING])
@@ -241,7 +241,7 @@ def test__relay_of_localhost__other_machines_cannot_connect() -> None:
 
 
 def obstacle(process: ProcessId, port: int) -> str | None:
-    return asyncio.run(ProcessRelay(process, "localhost", port).obstacle())
+    return asyncio.run(ProcessRelay(process, "localhost", port).explain_unreachable())
 
 
 def test__process_of_another_user__the_reason_names_what_is_hidden() -> None:

@@ -23,11 +23,11 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import (
-    LOOK_INTERVAL_S,
+    FILE_CHECK_INTERVAL_S,
     ServerCertificate,
-    channel_credentials,
-    client_context,
-    server_certificate,
+    load_channel_credentials,
+    load_client_context,
+    load_server_certificate,
 )
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, OperationError
@@ -67,7 +67,9 @@ class AioServer:
     async def _start(self, certificate: ServerCertificate, ports: int) -> tuple[int, ...]:
         self._server = grpc.aio.server()
         health_pb2_grpc.add_HealthServicer_to_server(_Serving(), self._server)
-        bound = tuple(self._server.add_secure_port("127.0.0.1:0", certificate.port_credentials()) for _ in range(ports))
+        bound = tuple(
+            self._server.add_secure_port("127.0.0.1:0", certificate.create_port_credentials()) for _ in range(ports)
+        )
         await self._server.start()
         return bound
 
@@ -90,7 +92,7 @@ class Side:
             server = AioServer(certificate, ports)
             self._stack.callback(server.stop)
             return server.ports if ports > 1 else server.ports[0]
-        return self._stack.enter_context(TinyServer(credentials=certificate.port_credentials())).port
+        return self._stack.enter_context(TinyServer(credentials=certificate.create_port_credentials())).port
 
     def connect(self, port: int, credentials: grpc.ChannelCredentials) -> Callable[[], int]:
         """Return a function that makes a call over one connection, and raises RpcError if it is refused."""
@@ -102,7 +104,7 @@ class Side:
     def accepts(self, port: int, **files: Any) -> bool:
         """Return whether a new connection with these files succeeds."""
         try:
-            return self.connect(port, channel_credentials(**files))() == int(SERVING)
+            return self.connect(port, load_channel_credentials(**files))() == int(SERVING)
         except grpc.RpcError as error:
             if error.code() is not grpc.StatusCode.UNAVAILABLE:
                 raise
@@ -146,8 +148,8 @@ def test__renewal__new_connections_use_it_and_old_ones_go_on(
     side: Side, ours: Authority, theirs: Authority, kind: str
 ) -> None:
     files = ours.issue("localhost")
-    port = side.listen(server_certificate(spec_of(files)), kind=kind)
-    before = side.connect(port, channel_credentials(ca_certificate_file=ours.root_file))
+    port = side.listen(load_server_certificate(spec_of(files)), kind=kind)
+    before = side.connect(port, load_channel_credentials(ca_certificate_file=ours.root_file))
     assert before() == SERVING
     replace(files, theirs.issue("localhost"))
     wait_until(lambda: side.accepts(port, ca_certificate_file=theirs.root_file), DEADLINE_S, "the new certificate")
@@ -158,10 +160,10 @@ def test__renewal__new_connections_use_it_and_old_ones_go_on(
 
 def test__renewal__reaches_every_port_of_a_server(side: Side, ours: Authority, theirs: Authority) -> None:
     files, clock = ours.issue("localhost"), Clock()
-    ports = side.listen(server_certificate(spec_of(files), clock=clock), ports=3)
+    ports = side.listen(load_server_certificate(spec_of(files), clock=clock), ports=3)
     assert all(side.accepts(port, ca_certificate_file=ours.root_file) for port in ports)
     replace(files, theirs.issue("localhost"))
-    clock.now += LOOK_INTERVAL_S
+    clock.now += FILE_CHECK_INTERVAL_S
     assert all(side.accepts(port, ca_certificate_file=theirs.root_file) for port in ports)
 
 
@@ -170,11 +172,11 @@ def test__renewal__files_are_checked_once_a_second(
 ) -> None:
     caplog.set_level(logging.INFO)
     files, clock = ours.issue("localhost"), Clock()
-    port = side.listen(server_certificate(spec_of(files), clock=clock))
+    port = side.listen(load_server_certificate(spec_of(files), clock=clock))
     replace(files, theirs.issue("localhost"))
-    clock.now += LOOK_INTERVAL_S * 0.9
+    clock.now += FILE_CHECK_INTERVAL_S * 0.9
     assert side.accepts(port, ca_certificate_file=ours.root_file)
-    clock.now += LOOK_INTERVAL_S * 0.1
+    clock.now += FILE_CHECK_INTERVAL_S * 0.1
     assert side.accepts(port, ca_certificate_file=theirs.root_file)
     assert lines(caplog, logging.INFO) == [f"new connections get the new certificate in {files[0]}"]
 
@@ -183,18 +185,18 @@ def test__renewal__unusable_pair__is_logged_once_and_the_old_one_stays(
     side: Side, ours: Authority, theirs: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     files, clock = ours.issue("localhost"), Clock()
-    port = side.listen(server_certificate(spec_of(files), clock=clock))
+    port = side.listen(load_server_certificate(spec_of(files), clock=clock))
     certificate, key = theirs.issue("localhost")
     secret = Path(files[1]).read_text()
     Path(certificate).replace(files[0])
     for _ in range(3):
-        clock.now += LOOK_INTERVAL_S
+        clock.now += FILE_CHECK_INTERVAL_S
         assert side.accepts(port, ca_certificate_file=ours.root_file)
     reason = f"{files[1]} is unusable: it is not the key of {files[0]} (KEY_VALUES_MISMATCH)"
     assert lines(caplog, logging.ERROR) == [f"the previous certificate stays in use: {reason}"]
     assert not any(line in caplog.text for line in secret.splitlines() if not line.startswith("-"))
     Path(key).replace(files[1])
-    clock.now += LOOK_INTERVAL_S
+    clock.now += FILE_CHECK_INTERVAL_S
     assert side.accepts(port, ca_certificate_file=theirs.root_file)
 
 
@@ -202,11 +204,11 @@ def test__renewal__files_gone__is_logged_once_and_the_old_one_stays(
     side: Side, ours: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     files, clock = ours.issue("localhost"), Clock()
-    port = side.listen(server_certificate(spec_of(files), clock=clock))
+    port = side.listen(load_server_certificate(spec_of(files), clock=clock))
     for file in files:
         Path(file).unlink()
     for _ in range(2):
-        clock.now += LOOK_INTERVAL_S
+        clock.now += FILE_CHECK_INTERVAL_S
         assert side.accepts(port, ca_certificate_file=ours.root_file)
     reason = f"{files[0]} cannot be read: No such file or directory"
     assert lines(caplog, logging.ERROR) == [f"the previous certificate stays in use: {reason}"]
@@ -217,7 +219,7 @@ def test__mutual_tls__accepts_clients_of_the_authority(
     side: Side, ours: Authority, theirs: Authority, kind: str
 ) -> None:
     spec = spec_of(ours.issue("localhost"), mutual=True)
-    port = side.listen(server_certificate(spec, ca_certificate_file=ours.root_file), kind=kind)
+    port = side.listen(load_server_certificate(spec, ca_certificate_file=ours.root_file), kind=kind)
     certificate, key = ours.issue("client")
     known: dict[str, Any] = {"ca_certificate_file": ours.root_file}
     assert side.accepts(port, **known, client_certificate=certificate, client_private_key_file=key)
@@ -228,7 +230,7 @@ def test__mutual_tls__accepts_clients_of_the_authority(
 
 def test__mutual_tls__expired_client__is_refused(side: Side, ours: Authority, caplog: pytest.LogCaptureFixture) -> None:
     spec = spec_of(ours.issue("localhost"), mutual=True)
-    port = side.listen(server_certificate(spec, ca_certificate_file=ours.root_file))
+    port = side.listen(load_server_certificate(spec, ca_certificate_file=ours.root_file))
     expired = ours.combine(ours.issue("client", valid_for=-timedelta(minutes=5)))
     for _ in range(2):
         assert not side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=expired)
@@ -244,32 +246,32 @@ def test__mutual_tls__authorities_of_the_clients__may_be_replaced(
     clients.write_bytes(ours.root_pem)
     clock = Clock()
     spec = spec_of(ours.issue("localhost"), mutual=True)
-    port = side.listen(server_certificate(spec, ca_certificate_file=str(clients), clock=clock))
+    port = side.listen(load_server_certificate(spec, ca_certificate_file=str(clients), clock=clock))
     one, other = ours.combine(ours.issue("client")), theirs.combine(theirs.issue("client"))
     assert side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=one)
     clients.write_bytes(theirs.root_pem + ours.root_pem)
-    clock.now += LOOK_INTERVAL_S
+    clock.now += FILE_CHECK_INTERVAL_S
     assert side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=other)
     clients.write_bytes(theirs.root_pem)
-    clock.now += LOOK_INTERVAL_S
+    clock.now += FILE_CHECK_INTERVAL_S
     assert not side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=one)
 
 
 def test__client__wrong_authority__is_refused(side: Side, ours: Authority, theirs: Authority) -> None:
-    port = side.listen(server_certificate(spec_of(ours.issue("localhost"))))
+    port = side.listen(load_server_certificate(spec_of(ours.issue("localhost"))))
     assert side.accepts(port, ca_certificate_file=ours.root_file)
     assert not side.accepts(port, ca_certificate_file=theirs.root_file)
 
 
 def test__client__wrong_host_name__is_refused(side: Side, ours: Authority) -> None:
-    port = side.listen(server_certificate(spec_of(ours.issue("elsewhere"))))
+    port = side.listen(load_server_certificate(spec_of(ours.issue("elsewhere"))))
     assert not side.accepts(port, ca_certificate_file=ours.root_file)
 
 
 def test__client__without_an_authority__trusts_the_roots_of_the_system(
     side: Side, ours: Authority, theirs: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    port = side.listen(server_certificate(spec_of(ours.issue("localhost"))))
+    port = side.listen(load_server_certificate(spec_of(ours.issue("localhost"))))
     monkeypatch.setenv("SSL_CERT_FILE", ours.root_file)
     assert side.accepts(port)
     monkeypatch.setenv("SSL_CERT_FILE", theirs.root_file)
@@ -279,18 +281,18 @@ def test__client__without_an_authority__trusts_the_roots_of_the_system(
 
 def test__client__uses_new_files_for_the_next_connection(side: Side, ours: Authority, theirs: Authority) -> None:
     spec = spec_of(ours.issue("localhost"), mutual=True)
-    port = side.listen(server_certificate(spec, ca_certificate_file=ours.root_file))
+    port = side.listen(load_server_certificate(spec, ca_certificate_file=ours.root_file))
     files = theirs.issue("client")
     named: dict[str, Any] = {
         "ca_certificate_file": ours.root_file,
         "client_certificate": files[0],
         "client_private_key_file": files[1],
     }
-    before = channel_credentials(**named)
-    assert channel_credentials(**named) is before
+    before = load_channel_credentials(**named)
+    assert load_channel_credentials(**named) is before
     assert not side.accepts(port, **named)
     replace(files, ours.issue("client"))
-    assert channel_credentials(**named) is not before
+    assert load_channel_credentials(**named) is not before
     assert side.accepts(port, **named)
 
 
@@ -298,10 +300,10 @@ def test__https_client__presents_its_certificate_and_checks_the_servers(
     side: Side, ours: Authority, theirs: Authority
 ) -> None:
     spec = spec_of(ours.issue("localhost"), mutual=True)
-    port = side.listen(server_certificate(spec, ca_certificate_file=ours.root_file))
+    port = side.listen(load_server_certificate(spec, ca_certificate_file=ours.root_file))
 
     def greeting(name: str = "localhost", **files: Any) -> bytes:
-        context = client_context(**files)
+        context = load_client_context(**files)
         context.set_alpn_protocols(["h2"])
         with (
             socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain,
@@ -311,7 +313,7 @@ def test__https_client__presents_its_certificate_and_checks_the_servers(
 
     known = {"ca_certificate_file": ours.root_file, "client_certificate": ours.combine(ours.issue("client"))}
     assert greeting(**known)
-    assert client_context(**known) is client_context(**known)
+    assert load_client_context(**known) is load_client_context(**known)
     with pytest.raises(OSError, match="CERTIFICATE_VERIFY_FAILED"):
         greeting(ca_certificate_file=theirs.root_file)
     with pytest.raises(OSError, match="Hostname mismatch"):
@@ -345,8 +347,8 @@ def wrong_files(ours: Authority, folder: Path) -> list[tuple[tuple[str, str], st
 def test__unusable_files__raise_an_error_with_file_and_reason(ours: Authority, tmp_path: Path) -> None:
     for (certificate, key), complaint in wrong_files(ours, tmp_path):
         with pytest.raises(ConfigError, match=complaint):
-            server_certificate(spec_of((certificate, key)))
-        for make in (channel_credentials, client_context):
+            load_server_certificate(spec_of((certificate, key)))
+        for make in (load_channel_credentials, load_client_context):
             with pytest.raises(OperationError, match=complaint):
                 make(ca_certificate_file=ours.root_file, client_certificate=certificate, client_private_key_file=key)
 
@@ -360,13 +362,13 @@ def test__unusable_authorities__are_an_error_and_no_others_are_trusted(
     spec = spec_of(ours.issue("localhost"), mutual=True)
     for file, complaint in ((missing, "No such file"), (str(rubbish), "holds no certificates in PEM form")):
         with pytest.raises(ConfigError, match=f"caCertificateFile: .*{complaint}"):
-            server_certificate(spec, ca_certificate_file=file)
+            load_server_certificate(spec, ca_certificate_file=file)
         with pytest.raises(OperationError, match=complaint):
-            channel_credentials(ca_certificate_file=file)
+            load_channel_credentials(ca_certificate_file=file)
         with pytest.raises(OperationError, match=complaint):
-            client_context(ca_certificate_file=file)
+            load_client_context(ca_certificate_file=file)
     monkeypatch.setenv("SSL_CERT_FILE", missing)
-    for make in (channel_credentials, client_context, lambda: server_certificate(spec)):
+    for make in (load_channel_credentials, load_client_context, lambda: load_server_certificate(spec)):
         with pytest.raises(OperationError, match=f"SSL_CERT_FILE names {missing}"):
             make()
 
@@ -374,7 +376,7 @@ def test__unusable_authorities__are_an_error_and_no_others_are_trusted(
 def test__key_without_certificate__is_an_error(ours: Authority) -> None:
     _, key = ours.issue("client")
     with pytest.raises(OperationError, match="without a client certificate"):
-        channel_credentials(ca_certificate_file=ours.root_file, client_private_key_file=key)
+        load_channel_credentials(ca_certificate_file=ours.root_file, client_private_key_file=key)
 
 
 @pytest.mark.parametrize(
@@ -385,13 +387,13 @@ def test__key_without_certificate__is_an_error(ours: Authority) -> None:
 def test__other_kinds_of_keys__work(
     side: Side, ours: Authority, key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 ) -> None:
-    port = side.listen(server_certificate(spec_of(ours.issue("localhost", key=key))))
+    port = side.listen(load_server_certificate(spec_of(ours.issue("localhost", key=key))))
     assert side.accepts(port, ca_certificate_file=ours.root_file)
 
 
 def test__expired_certificate__is_served_with_a_warning(ours: Authority, caplog: pytest.LogCaptureFixture) -> None:
     files = ours.issue("localhost", valid_for=-timedelta(minutes=5))
-    assert server_certificate(spec_of(files)) is not None
+    assert load_server_certificate(spec_of(files)) is not None
     (warning,) = lines(caplog, logging.WARNING)
     assert warning.startswith(f"{files[0]} expired at 2")
 
@@ -399,8 +401,8 @@ def test__expired_certificate__is_served_with_a_warning(ours: Authority, caplog:
 def test__authorities_of_a_real_system__are_read(tmp_path: Path, ours: Authority) -> None:
     bundle = tmp_path / "bundle.pem"
     bundle.write_bytes("# Müller & Söhne\n".encode() + ours.root_pem + b"\n# the same\n" + ours.root_pem)
-    assert channel_credentials(ca_certificate_file=str(bundle)) is not None
-    assert channel_credentials() is not None
+    assert load_channel_credentials(ca_certificate_file=str(bundle)) is not None
+    assert load_channel_credentials() is not None
 
 
 def test__key_from_a_pipe_of_the_shell__is_read(tmp_path: Path) -> None:
@@ -409,4 +411,4 @@ def test__key_from_a_pipe_of_the_shell__is_read(tmp_path: Path) -> None:
     with os.fdopen(writing, "wb") as pipe:
         pipe.write(Path(key).read_bytes())
     with os.fdopen(reading):
-        assert channel_credentials(client_certificate=certificate, client_private_key_file=f"/dev/fd/{reading}")
+        assert load_channel_credentials(client_certificate=certificate, client_private_key_file=f"/dev/fd/{reading}")

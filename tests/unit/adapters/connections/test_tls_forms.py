@@ -16,9 +16,13 @@ from support.certificates import Authority, private_pem
 from support.grpc_servers import SERVING, TinyServer
 from support.pem_forms import FORMS
 
-from quaestor_actors.adapters.connections.tls import channel_credentials, client_context, server_certificate
+from quaestor_actors.adapters.connections.tls import (
+    load_channel_credentials,
+    load_client_context,
+    load_server_certificate,
+)
 from quaestor_actors.core.spec import BalancerSpec
-from quaestor_actors.util.pem import PemFault, UnusablePemError, authorities_of, identity_of
+from quaestor_actors.util.pem import PemProblem, UnusablePemError, parse_ca_bundle, parse_certified_key
 
 DEADLINE_S = 10.0
 
@@ -45,17 +49,17 @@ def test__any_form__connects_both_sides_with_mutual_tls(
     stranger = Path(ours.issue("stranger")[0]).read_bytes()
     roots = written(tmp_path, "roots.pem", form(stranger + ours.root_pem))
     spec = BalancerSpec(certificate=chain, private_key_file=secret, enforce_mutual_tls=True)
-    presented = server_certificate(spec, ca_certificate_file=roots)
+    presented = load_server_certificate(spec, ca_certificate_file=roots)
     assert presented is not None
-    credentials = channel_credentials(ca_certificate_file=roots, client_certificate=both)
+    credentials = load_channel_credentials(ca_certificate_file=roots, client_certificate=both)
     options = (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0))
     with (
-        TinyServer(credentials=presented.port_credentials()) as server,
+        TinyServer(credentials=presented.create_port_credentials()) as server,
         grpc.secure_channel(f"localhost:{server.port}", credentials, options) as channel,
     ):
         stub = health_pb2_grpc.HealthStub(channel)
         assert stub.Check(health_pb2.HealthCheckRequest(), timeout=DEADLINE_S).status == SERVING
-    context = client_context(ca_certificate_file=roots, client_certificate=chain, client_private_key_file=secret)
+    context = load_client_context(ca_certificate_file=roots, client_certificate=chain, client_private_key_file=secret)
     assert len(context.get_ca_certs()) == 1
 
 
@@ -69,11 +73,11 @@ def test__keys_of_every_kind__are_found_among_other_blocks(
     secret = key.private_bytes(Encoding.PEM, kind, NoEncryption())
     # `openssl ecparam -genkey` writes the curve first.
     parameters = b"-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"
-    identity = identity_of(certificate, parameters + secret)
+    identity = parse_certified_key(certificate, parameters + secret)
     assert identity.key == private_pem(key)
     assert identity.chain == certificate
     der = key.private_bytes(Encoding.DER, kind, NoEncryption())
-    assert identity_of(ssl.PEM_cert_to_DER_cert(certificate.decode()), der) == identity
+    assert parse_certified_key(ssl.PEM_cert_to_DER_cert(certificate.decode()), der) == identity
     assert b"PRIVATE" not in repr(identity).encode()
 
 
@@ -82,7 +86,7 @@ def test__chain_in_another_order__is_sorted_to_begin_with_the_server_s_certifica
 ) -> None:
     certificate, key = (Path(file).read_bytes() for file in ours.issue("localhost"))
     other = Authority(tmp_path, file_name="other.pem").root_pem
-    identity = identity_of(other + ours.root_pem + certificate + certificate, key)
+    identity = parse_certified_key(other + ours.root_pem + certificate + certificate, key)
     assert x509.load_pem_x509_certificates(identity.chain)[0] == identity.certificate
     assert identity.chain == certificate + other + ours.root_pem
 
@@ -92,7 +96,7 @@ def test__trusted_certificate__is_used_without_its_trust_settings(ours: Authorit
     # The additions of `openssl x509 -trustout -addtrust serverAuth`.
     trusted = der + bytes.fromhex("300c300a06082b06010505070301")
     pem = ssl.DER_cert_to_PEM_cert(trusted).replace("CERTIFICATE", "TRUSTED CERTIFICATE").encode()
-    assert authorities_of(pem).pem == ours.root_pem
+    assert parse_ca_bundle(pem).pem == ours.root_pem
 
 
 def test__half_of_a_file__is_refused(ours: Authority) -> None:
@@ -100,10 +104,10 @@ def test__half_of_a_file__is_refused(ours: Authority) -> None:
     whole = certificate + ours.root_pem
     for end in (len(certificate) + 40, len(whole) - 10):
         with pytest.raises(UnusablePemError) as caught:
-            identity_of(whole[:end], key)
-        assert caught.value.fault is PemFault.NO_CERTIFICATE
+            parse_certified_key(whole[:end], key)
+        assert caught.value.problem is PemProblem.NO_CERTIFICATE
         with pytest.raises(ValueError, match="without an end"):
-            authorities_of(whole[:end])
+            parse_ca_bundle(whole[:end])
 
 
 def test__key_with_a_password__does_not_count_as_a_key(ours: Authority) -> None:
@@ -112,5 +116,5 @@ def test__key_with_a_password__does_not_count_as_a_key(ours: Authority) -> None:
     old_form = b"-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n"
     for secret in (private_pem(key, password=b"open sesame"), old_form + b"-----END EC PRIVATE KEY-----\n"):
         with pytest.raises(UnusablePemError) as caught:
-            identity_of(certificate + secret, certificate + secret)
-        assert caught.value.fault is PemFault.NO_KEY
+            parse_certified_key(certificate + secret, certificate + secret)
+        assert caught.value.problem is PemProblem.NO_KEY

@@ -14,7 +14,7 @@ from support.grpc_servers import TinyServer, load_response, registration
 from support.running_balancer import RunningBalancer
 from unit.adapters.plain_servers import AnswerServer, Probing, http, http_answer
 
-from quaestor_actors.adapters.connections.tls import server_certificate
+from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.core.location import ClientTls, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.spec import BalancerSpec
@@ -29,9 +29,9 @@ def ours(tmp_path: Path) -> Authority:
 def worker(ours: Authority) -> Iterator[TinyServer]:
     certificate, key = ours.issue("localhost")
     spec = BalancerSpec(certificate=certificate, private_key_file=key, enforce_mutual_tls=True)
-    presented = server_certificate(spec, ca_certificate_file=ours.root_file)
+    presented = load_server_certificate(spec, ca_certificate_file=ours.root_file)
     assert presented is not None
-    with TinyServer(credentials=presented.port_credentials(), report_load=load_response) as server:
+    with TinyServer(credentials=presented.create_port_credentials(), report_load=load_response) as server:
         yield server
 
 

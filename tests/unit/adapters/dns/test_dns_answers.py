@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from support.live_view_story import RANKING, Story
 
 from quaestor_actors.adapters.dns import answers
-from quaestor_actors.adapters.dns.answers import UDP_BYTES, Answers
+from quaestor_actors.adapters.dns.answers import MAX_UDP_BYTES, DnsResponder
 from quaestor_actors.core.balancing.live_view import LiveView, discover_top
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Location, Registration
@@ -38,8 +38,8 @@ class Answered:
         self._story = Story(*registrations)
         for number, each in enumerate(registrations):
             self._story.serve(each, report=LoadReport(request_capacity=1000, current_requests=900 - number))
-        self.is_informed = is_informed
-        self.answers = Answers(self, others=(), domain="quaestor", host=ip_address("127.0.0.1"))
+        self.has_registrations = is_informed
+        self.answers = DnsResponder(self, non_grpc_servers=(), domain="quaestor", host=ip_address("127.0.0.1"))
         self.hand_outs = 0
 
     @property
@@ -140,7 +140,7 @@ def test__another_class__is_refused() -> None:
     assert Answered().ask("version.quaestor", "TXT", rdclass=dns.rdataclass.CH).rcode() == dns.rcode.REFUSED
 
 
-@pytest.mark.parametrize(("query", "longest"), [({}, 512), ({"use_edns": 0, "payload": 4096}, UDP_BYTES)])
+@pytest.mark.parametrize(("query", "longest"), [({}, 512), ({"use_edns": 0, "payload": 4096}, MAX_UDP_BYTES)])
 def test__a_long_answer__is_cut_for_udp_and_complete_by_tcp(query: dict[str, int], longest: int) -> None:
     answered = Answered(*(("Worker", f"10.0.0.{number}", 80) for number in range(100)))
     cut = answered.ask("Worker.quaestor", "SRV", **query)
@@ -154,9 +154,9 @@ def test__a_long_answer__is_cut_for_udp_and_complete_by_tcp(query: dict[str, int
 @pytest.mark.parametrize(("kind", "record_bytes"), [("SRV", 48), ("A", 16)])
 def test__a_cut_answer__has_the_records_that_fit(kind: str, record_bytes: int) -> None:
     answered = Answered(*(("Worker", f"10.0.0.{number}", 80) for number in range(100)))
-    wire = answered.send(dns.message.make_query("Worker.quaestor", kind, use_edns=0, payload=UDP_BYTES).to_wire())
+    wire = answered.send(dns.message.make_query("Worker.quaestor", kind, use_edns=0, payload=MAX_UDP_BYTES).to_wire())
     assert wire is not None
-    assert UDP_BYTES - record_bytes < len(wire) <= UDP_BYTES
+    assert MAX_UDP_BYTES - record_bytes < len(wire) <= MAX_UDP_BYTES
     cut = dns.message.from_wire(wire)
     assert cut.flags & dns.flags.TC
 
@@ -212,7 +212,7 @@ def test__unusual_messages__get_their_codes() -> None:
 def test__a_fault_in_our_code__ends_one_question_alone(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(answers, "choose", None)
+    monkeypatch.setattr(answers, "choose_locations", None)
     answered = Answered(("Worker", "10.0.0.1", 80))
     question = dns.message.make_query("Worker.quaestor", "A")
     answer = dns.message.from_wire(answered.send(question.to_wire()) or b"")

@@ -78,7 +78,7 @@ def test__grpc_servers__the_least_loaded_is_first_and_those_that_do_not_serve_ar
             found = asked.ports("Worker", by_tcp=by_tcp)
             assert found[0] == idle.port
             assert sorted(found) == sorted(each.port for each in (busy, idle, without_load))
-        idle.set("Worker", 2)
+        idle.update_term("Worker", 2)
         asked.running.expect_withheld(servers[1])
         assert idle.port not in asked.ports("Worker")
 
@@ -86,7 +86,7 @@ def test__grpc_servers__the_least_loaded_is_first_and_those_that_do_not_serve_ar
 def test__another_protocol__dns_alone_names_the_server_while_it_accepts_connections(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(location_watch, "CHECK_PAUSE_S", 0.001)
+    monkeypatch.setattr(location_watch, "TCP_CHECK_INTERVAL_S", 0.001)
     asked = start()
     with AnswerServer(awaits_request=False) as database:
         one = registration(database.port, service="orders-db")
@@ -122,7 +122,7 @@ class _WebServer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc_h
 def test__a_grpc_server_that_does_not_serve__dns_does_not_name_it(start: Start) -> None:
     asked = start()
     with TinyServer() as server:
-        server.set("Worker", 2)
+        server.update_term("Worker", 2)
         one = registration(server.port)
         asked.running.register(one)
         assert "NOT_SERVING" in asked.running.expect_withheld(one)
@@ -130,10 +130,10 @@ def test__a_grpc_server_that_does_not_serve__dns_does_not_name_it(start: Start) 
 
 
 def test__another_protocol__the_server_hears_little_of_grpc(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    by_tcp, by_grpc = Mock(wraps=location_watch.accepts_connections), Mock(wraps=grpc_health.connect)
-    monkeypatch.setattr(location_watch, "accepts_connections", by_tcp)
-    monkeypatch.setattr(location_watch, "CHECK_PAUSE_S", 0.001)
-    monkeypatch.setattr(location_watch, "GRPC_PAUSES_S", (60.0, 60.0))
+    by_tcp, by_grpc = Mock(wraps=location_watch.check_tcp_connect), Mock(wraps=grpc_health.connect)
+    monkeypatch.setattr(location_watch, "check_tcp_connect", by_tcp)
+    monkeypatch.setattr(location_watch, "TCP_CHECK_INTERVAL_S", 0.001)
+    monkeypatch.setattr(location_watch, "GRPC_RETRY_DELAYS_S", (60.0, 60.0))
     monkeypatch.setattr(grpc_health, "connect", by_grpc)
     asked = start()
     with AnswerServer(awaits_request=False) as other:
@@ -147,8 +147,8 @@ def test__another_protocol__the_server_hears_little_of_grpc(start: Start, monkey
 def test__a_server_that_speaks_grpc_later__is_offered_to_grpc_clients(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(location_watch, "CHECK_PAUSE_S", 0.001)
-    monkeypatch.setattr(location_watch, "GRPC_PAUSES_S", (0.001, 0.01))
+    monkeypatch.setattr(location_watch, "TCP_CHECK_INTERVAL_S", 0.001)
+    monkeypatch.setattr(location_watch, "GRPC_RETRY_DELAYS_S", (0.001, 0.01))
     asked = start()
     with AnswerServer(awaits_request=False) as before:
         one = registration(before.port)
@@ -231,8 +231,8 @@ def test__host_is_not_of_this_machine__the_error_says_so(host: str, reason: str)
 
 
 def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "CONNECTIONS", 1)
-    monkeypatch.setattr(server, "IDLE_S", 10 * DEADLINE_S)
+    monkeypatch.setattr(server, "MAX_CONNECTIONS", 1)
+    monkeypatch.setattr(server, "IDLE_TIMEOUT_S", 10 * DEADLINE_S)
     asked = start()
     question = dns.message.make_query("quaestor", "SOA")
     with socket.create_connection(("127.0.0.1", asked.port), DEADLINE_S) as first:
@@ -248,7 +248,7 @@ def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatc
 
 
 def test__too_many_waiting_questions__further_ones_are_dropped(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "QUESTIONS_AT_ONCE", 1)
+    monkeypatch.setattr(server, "MAX_PENDING_UDP_QUESTIONS", 1)
     asked = start()
     first, dropped, later = (dns.message.make_query("Worker.quaestor", "SRV", id=each).to_wire() for each in range(3))
     with socket.socket(type=socket.SOCK_DGRAM) as client:
@@ -266,7 +266,7 @@ def test__too_many_waiting_questions__further_ones_are_dropped(start: Start, mon
 
 
 def test__an_idle_connection__is_closed(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "IDLE_S", 0.001)
+    monkeypatch.setattr(server, "IDLE_TIMEOUT_S", 0.001)
     with socket.create_connection(("127.0.0.1", start().port), DEADLINE_S) as idle:
         assert idle.recv(1) == b""
 
@@ -285,9 +285,9 @@ def test__several_frontends__the_others_answer_while_one_is_away() -> None:
 def test__without_dns__its_package_is_not_imported() -> None:
     program = """if True:
         import sys
-        from quaestor_actors.adapters.balancing.balancer import Balancer
+        from quaestor_actors.adapters.balancing.balancer import BalancerServer
         from quaestor_actors.core.spec import BalancerSpec
-        Balancer(BalancerSpec(), on_notice=print, on_crash=print)
+        BalancerServer(BalancerSpec(), on_notice=print, on_crash=print)
         print([name for name in sys.modules if name.partition(".")[0] == "dns" or "adapters.dns" in name])
     """
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout == b"[]\n"

@@ -15,7 +15,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.program import choose_etcd, inspect_data
 from quaestor_actors.core.etcd.choice import NoEtcdError
-from quaestor_actors.util.etcd_program import version_of
+from quaestor_actors.util.etcd_program import detect_etcd_version
 
 
 def install_all(directory: Path, versions: str) -> str:
@@ -47,7 +47,7 @@ def test__the_machines_own_etcd_comes_first_within_the_minor_version_of_the_data
 def test__a_wrapper__tells_its_version_in_either_stream_and_any_encoding(tmp_path: Path, line: str) -> None:
     wrapper = Path(install(tmp_path, ""))
     wrapper.write_text(f"#!/bin/sh\n{line}\n")
-    assert version_of(str(wrapper)) == (3, 4, 23)
+    assert detect_etcd_version(str(wrapper)) == (3, 4, 23)
 
 
 def test__scripts_that_lead_to_the_package_are_not_the_machines_own(tmp_path: Path) -> None:
@@ -132,7 +132,9 @@ def test__a_program_without_a_version_opens_data_only_if_it_is_named_and_never_h
         start(install(tmp_path / "usr", "unknown"))
 
 
-@pytest.mark.skipif(version_of(str(program("etcd")))[:2] != (3, 4), reason="it needs etcd 3.4: make test-debian-etcd")
+@pytest.mark.skipif(
+    detect_etcd_version(str(program("etcd")))[:2] != (3, 4), reason="it needs etcd 3.4: make test-debian-etcd"
+)
 def test__data_of_an_older_etcd_moves_whole_at_the_users_request_and_never_back(tmp_path: Path) -> None:
     older = program("etcd")
     with run_etcd(tmp_path) as etcd:
@@ -155,7 +157,7 @@ def test__data_of_an_older_etcd_moves_whole_at_the_users_request_and_never_back(
 
 
 def test__the_version_of_data_is_read_from_the_log_and_from_the_database(tmp_path: Path) -> None:
-    minor = version_of(str(program("etcd")))[:2]
+    minor = detect_etcd_version(str(program("etcd")))[:2]
     with run_etcd(tmp_path) as etcd:
         (node,) = etcd.nodes
         # The request with which etcd sets its version.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from support.stores import KINDS, MakeWorld, OurStore, next_batch, on_loop, run_kind, watching
+from support.stores import KINDS, MakeWorld, OurStore, on_loop, open_watch, read_next_batch, run_kind
 
 from quaestor_actors.core.store import CompactedError, StoreUnavailableError
 from quaestor_actors.testing.store_contract import WatchesContract
@@ -30,8 +30,8 @@ async def test__watch__of_a_compacted_revision__names_the_oldest_one(make_world:
         await world.compact(store, last)
 
         async def first_changes() -> None:
-            async with watching(store, "compacted", from_revision=start) as (watch, _):
-                await next_batch(watch)
+            async with open_watch(store, "compacted", from_revision=start) as (watch, _):
+                await read_next_batch(watch)
 
         with pytest.raises(CompactedError, match=str(last)):
             await first_changes()

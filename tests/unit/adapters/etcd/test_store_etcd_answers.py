@@ -10,10 +10,10 @@ from typing import Any
 
 import grpc
 import pytest
-from support.stores import events_of, on_loop, open_etcd, watching
+from support.stores import collect_events, on_loop, open_etcd, open_watch
 from testbed.etcd import EtcdCluster, run_etcd
 
-from quaestor_actors.adapters.etcd.connection import is_reason_to_leave, is_token_refused, store_error
+from quaestor_actors.adapters.etcd.connection import is_token_refused, should_fail_over, to_store_error
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.spec import StoreSpec
@@ -51,8 +51,8 @@ async def test__foreign_bytes__are_listed_and_watched_with_escapes(cluster: Etcd
             ("foreign/\\xff", "\\xfe"),
             ("foreign/ours", "1"),
         ]
-        async with watching(store, "foreign/", from_revision=revision + 1) as (watch, _):
-            events = await events_of(watch, 3)
+        async with open_watch(store, "foreign/", from_revision=revision + 1) as (watch, _):
+            events = await collect_events(watch, 3)
         assert [(type(event), event.key) for event in events] == [
             (KeyValue, "foreign/\\xff"),
             (Deleted, "foreign/\\xff"),
@@ -221,10 +221,10 @@ def test__failures__become_the_errors_of_the_store(
     code: grpc.StatusCode, details: str, kind: type[StoreError], message: str, *, leaves: bool
 ) -> None:
     error = failure(code, details)
-    said = store_error(error, address="a:1", timeout_s=2)
+    said = to_store_error(error, address="a:1", timeout_s=2)
     assert type(said) is kind
     assert str(said).startswith(message)
-    assert is_reason_to_leave(error) is leaves
+    assert should_fail_over(error) is leaves
 
 
 @pytest.mark.parametrize(

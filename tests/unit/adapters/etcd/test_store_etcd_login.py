@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from support.certificates import Authority
-from support.stores import next_batch, on_loop, open_etcd, watching
+from support.stores import on_loop, open_etcd, open_watch, read_next_batch
 from testbed.etcd import EtcdCluster, EtcdNode, run_etcd
 from testbed.waiting import wait_until
 
@@ -138,9 +138,9 @@ async def test__token__that_has_expired_is_replaced(guarded: EtcdCluster) -> Non
         await watcher.range("own/")
         tokens = {token_of(store) for store in (putter, watcher, keeper)}
         await asyncio.to_thread(wait_until, lambda: tokens <= ended_tokens(node), 10, "the tokens to end")
-        async with watching(watcher, "own/", from_revision=revision + 1) as (watch, _):
+        async with open_watch(watcher, "own/", from_revision=revision + 1) as (watch, _):
             await asyncio.gather(*(putter.put("own/key", "2") for _ in range(5)))
-            assert (await next_batch(watch)).revision == revision + 1
+            assert (await read_next_batch(watch)).revision == revision + 1
         assert await keeper.keep_alive(lease) == 60
         await keeper.revoke(lease)
 
@@ -243,8 +243,8 @@ async def test__client_certificate__is_enough_as_login(sealed: EtcdCluster, auth
     of_root = authority.combine(authority.issue("root"))
     async with open_etcd(by_tls(sealed, authority.root_file, of_root)) as store:
         revision = await store.put("key", "1")
-        async with watching(store, "key", from_revision=revision) as (watch, _):
-            assert (await next_batch(watch)).revision == revision
+        async with open_watch(store, "key", from_revision=revision) as (watch, _):
+            assert (await read_next_batch(watch)).revision == revision
     of_nobody = authority.combine(authority.issue("nobody"))
     async with open_etcd(by_tls(sealed, authority.root_file, of_nobody)) as store:
         with pytest.raises(StoreDeniedError):

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from support.grpc_servers import TinyServer
-from support.stores import events_of, next_batch, on_loop, open_etcd, until_answered, watching
+from support.stores import collect_events, on_loop, open_etcd, open_watch, read_next_batch, retry_until_available
 from testbed.etcd import EtcdCluster, EtcdNode, run_etcd
 from testbed.ports import free_port
 from testbed.waiting import wait_until
@@ -70,7 +70,7 @@ async def test__killed_etcd__is_unavailable_until_it_runs_again(start_etcd: Star
                 await store.range("key")
         assert str(caught.value).startswith(f"no connection to {node.address}: Connection refused")
         node.start()
-        listing = asyncio.create_task(until_answered(lambda: store.range("key")))
+        listing = asyncio.create_task(retry_until_available(lambda: store.range("key")))
         back = await ready(cluster)
         assert [entry.value for entry in (await listing).entries] == ["1"]
         assert time.monotonic() - back < BACK_S
@@ -87,9 +87,9 @@ async def test__watch__resumed_over_kills__misses_nothing(start_etcd: StartEtcd)
     async def follow(store: EtcdStore, revision: int) -> None:
         while len(events) < number:
             try:
-                async with watching(store, "key", from_revision=revision + 1) as (watch, _):
+                async with open_watch(store, "key", from_revision=revision + 1) as (watch, _):
                     while len(events) < number:
-                        batch = await next_batch(watch)
+                        batch = await read_next_batch(watch)
                         events.extend(batch.events)
                         revision = batch.revision
             except StoreUnavailableError:
@@ -99,7 +99,7 @@ async def test__watch__resumed_over_kills__misses_nothing(start_etcd: StartEtcd)
         start = (await writer.range("key")).revision
         following = asyncio.create_task(follow(reader, start))
         for each in range(number):
-            await until_answered(partial(writer.put, "key", str(each)))
+            await retry_until_available(partial(writer.put, "key", str(each)))
             if each % 100 == 50:
                 (asked,) = (node for node in cluster.nodes if node.address == reader.address)
                 asked.kill()
@@ -115,10 +115,10 @@ async def test__hanging_node__fails_in_time_and_another_one_answers(start_etcd: 
     cluster = start_etcd(size=3)
     hung, other, _ = cluster.nodes
     async with open_etcd(cluster.spec(), timeout_s=TIMEOUT_S) as store:
-        revision = await until_answered(lambda: store.put("key", "1"))
+        revision = await retry_until_available(lambda: store.put("key", "1"))
         assert store.address == hung.address
-        async with watching(store, "key", from_revision=revision + 1) as (watch, _):
-            waiting = asyncio.create_task(next_batch(watch))
+        async with open_watch(store, "key", from_revision=revision + 1) as (watch, _):
+            waiting = asyncio.create_task(read_next_batch(watch))
             hung.pause()
             before = time.monotonic()
             with pytest.raises(StoreUnavailableError) as caught:
@@ -128,9 +128,9 @@ async def test__hanging_node__fails_in_time_and_another_one_answers(start_etcd: 
             with pytest.raises(StoreUnavailableError, match="no answer from"):
                 await waiting
         assert store.address == other.address
-        await until_answered(lambda: store.put("key", "2"))
-        async with watching(store, "key", from_revision=revision + 1) as (watch, _):
-            assert (await events_of(watch, 1))[0].mod_revision > revision
+        await retry_until_available(lambda: store.put("key", "2"))
+        async with open_watch(store, "key", from_revision=revision + 1) as (watch, _):
+            assert (await collect_events(watch, 1))[0].mod_revision > revision
 
 
 @on_loop
@@ -138,7 +138,7 @@ async def test__calls__that_fail_together__change_the_endpoint_once(start_etcd: 
     cluster = start_etcd(size=3)
     first, other, _ = cluster.nodes
     async with open_etcd(cluster.spec()) as store:
-        await until_answered(lambda: store.range("key"))
+        await retry_until_available(lambda: store.range("key"))
         assert store.address == first.address
         first.pause()
         # If each call changed the endpoint, it would be the first one again.
@@ -163,10 +163,10 @@ async def test__watch__on_a_node_that_hangs_from_the_start__fails_in_time(start_
 @on_loop
 async def test__watch__on_a_node_that_hangs_later__is_ended_by_a_ping(start_etcd: StartEtcd) -> None:
     cluster = start_etcd()
-    async with open_etcd(cluster.spec()) as store, watching(store, "key", from_revision=1) as (watch, _):
+    async with open_etcd(cluster.spec()) as store, open_watch(store, "key", from_revision=1) as (watch, _):
         cluster.nodes[0].pause()
         with pytest.raises(StoreUnavailableError, match="no connection to"):
-            await next_batch(watch, 2 * KEEPALIVE_S)
+            await read_next_batch(watch, 2 * KEEPALIVE_S)
 
 
 @pytest.mark.parametrize("way", [pytest.param("pause", marks=pytest.mark.long), "kill"])
@@ -177,17 +177,17 @@ def test__lost_quorum__ends_watches_and_fails_calls_until_it_returns(start_etcd:
     async def story() -> None:
         left, *others = cluster.nodes
         async with open_etcd(cluster.spec(endpoints=(left.endpoint,)), timeout_s=TIMEOUT_S) as store:
-            revision = await until_answered(lambda: store.put("key", "1"))
-            async with watching(store, "key", from_revision=revision + 1) as (watch, _):
+            revision = await retry_until_available(lambda: store.put("key", "1"))
+            async with open_watch(store, "key", from_revision=revision + 1) as (watch, _):
                 for node in others:
                     getattr(node, way)()
                 with pytest.raises(StoreUnavailableError, match="no leader"):
-                    await next_batch(watch)
+                    await read_next_batch(watch)
             with pytest.raises(StoreUnavailableError):
                 await store.put("key", "2")
             for node in others:
                 node.resume() if way == "pause" else node.start()
-            written = asyncio.create_task(until_answered(lambda: store.put("key", "3")))
+            written = asyncio.create_task(retry_until_available(lambda: store.put("key", "3")))
             back = await ready(cluster)
             await written
             assert time.monotonic() - back < BACK_S
@@ -202,16 +202,16 @@ async def test__killed_leader__does_not_disturb_calls_to_another_node(start_etcd
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     async with open_etcd(asked_first(cluster, follower), timeout_s=PATIENT_S) as store:
-        lease = await until_answered(lambda: store.grant(10))
-        revision = await until_answered(lambda: store.put("key", "1", lease=lease.lease))
-        async with watching(store, "key", from_revision=revision + 1) as (watch, _):
+        lease = await retry_until_available(lambda: store.grant(10))
+        revision = await retry_until_available(lambda: store.put("key", "1", lease=lease.lease))
+        async with open_watch(store, "key", from_revision=revision + 1) as (watch, _):
             before = follower.metric(LEADERS_SEEN)
             leader.kill()
             # Calls on their way to the leader are lost and time out; later ones are not.
             await asyncio.to_thread(wait_until, lambda: follower.metric(LEADERS_SEEN) > before, 5, "a new leader")
-            await until_answered(lambda: store.put("key", "2", lease=lease.lease))
-            await until_answered(lambda: store.keep_alive(lease.lease))
-            assert (await next_batch(watch)).revision == revision + 1
+            await retry_until_available(lambda: store.put("key", "2", lease=lease.lease))
+            await retry_until_available(lambda: store.keep_alive(lease.lease))
+            assert (await read_next_batch(watch)).revision == revision + 1
         assert store.address == follower.address
 
 
@@ -227,8 +227,8 @@ async def test__wiped_etcd__shows_a_lower_revision_and_no_leases(start_etcd: Sta
         node.wipe()
         node.start()
         await ready(cluster)
-        await until_answered(lambda: store.range("key"))
-        async with watching(store, "key", from_revision=revision + 1) as (_, first):
+        await retry_until_available(lambda: store.range("key"))
+        async with open_watch(store, "key", from_revision=revision + 1) as (_, first):
             assert first < revision
         with pytest.raises(LeaseNotFoundError):
             await store.keep_alive(lease)
@@ -243,13 +243,13 @@ async def test__lagging_node__does_not_look_wiped(start_etcd: StartEtcd) -> None
     lagging = next(node for node in cluster.nodes if node is not other)
     one = cluster.spec(endpoints=(lagging.endpoint,))
     async with open_etcd(asked_first(cluster, other)) as writer, open_etcd(one) as store:
-        await until_answered(lambda: store.range("key"))
+        await retry_until_available(lambda: store.range("key"))
         lagging.pause()
         for _ in range(10):
-            await asyncio.gather(*(until_answered(lambda: writer.put("key", "x" * 1000)) for _ in range(100)))
-        revision = (await until_answered(lambda: writer.range("key"))).revision
+            await asyncio.gather(*(retry_until_available(lambda: writer.put("key", "x" * 1000)) for _ in range(100)))
+        revision = (await retry_until_available(lambda: writer.range("key"))).revision
         lagging.resume()
-        async with watching(store, "key", from_revision=revision + 1) as (_, first):
+        async with open_watch(store, "key", from_revision=revision + 1) as (_, first):
             assert first >= revision
 
 
@@ -262,9 +262,9 @@ async def test__closed_watches__leave_no_calls(start_etcd: StartEtcd) -> None:
 
     async with open_etcd(cluster.spec()) as store:
         for _ in range(3):
-            async with watching(store, "key", from_revision=1) as (watch, _):
+            async with open_watch(store, "key", from_revision=1) as (watch, _):
                 assert await asyncio.to_thread(watchers) == 1
-                waiting = asyncio.create_task(next_batch(watch))
+                waiting = asyncio.create_task(read_next_batch(watch))
                 await asyncio.wait([waiting], timeout=0.01)
                 waiting.cancel()
                 await asyncio.wait([waiting])

@@ -76,7 +76,7 @@ def test__call_fails__while_its_caller_is_cancelled__is_not_reported_as_unhandle
         log = logging.getLogger(__name__)
         channel = grpc.aio.insecure_channel("127.0.0.1:1")
         connection = EtcdConnection(address="etcd", channel=channel, login=None, timeout_s=1, log=log)
-        asking = asyncio.ensure_future(connection.ask(answer_that_fails_when_it_is_cancelled, None))
+        asking = asyncio.ensure_future(connection.call_unary(answer_that_fails_when_it_is_cancelled, None))
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         asking.cancel()

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.stores import DEADLINE_S, events_of, on_loop, open_etcd, until_answered, watching
+from support.stores import EVENT_TIMEOUT_S, collect_events, on_loop, open_etcd, open_watch, retry_until_available
 from testbed.etcd import EtcdCluster, EtcdNode, run_etcd
 from testbed.waiting import wait_until
 from unit.adapters.etcd.slow_disk import CAN_HANG, SlowDisk
@@ -58,7 +58,7 @@ class Holder:
         self.store, self.key = store, key
         self.asked_at = self.held_until = 0.0
 
-    async def begin(self, ttl_s: float) -> int:
+    async def submit_request(self, ttl_s: float) -> int:
         self.lease = (await self.store.grant(ttl_s)).lease
         return await self.store.put(self.key, "", lease=self.lease)
 
@@ -88,20 +88,22 @@ async def test__leader_with_a_hanging_disk__keeps_no_lease_alive_and_is_left_in_
             open_etcd(cluster.spec(endpoints=others)) as truth,
         ):
             alone, well = Holder(its_own, "alone"), Holder(anybodys, "well")
-            begun = await alone.begin(SHORT_S)
-            await well.begin(LONG_S)
+            begun = await alone.submit_request(SHORT_S)
+            await well.submit_request(LONG_S)
             disks[leader].hang()
             keeping = [asyncio.create_task(holder.keep()) for holder in (alone, well)]
             # A leader needs its disk only when there is something to write.
             with pytest.raises(StoreError):
                 await its_own.put("other", "")
-            async with watching(truth, alone.key, from_revision=begun) as (watch, _):
-                assert [type(event) for event in await events_of(watch, 2)] == [KeyValue, Deleted]
+            async with open_watch(truth, alone.key, from_revision=begun) as (watch, _):
+                assert [type(event) for event in await collect_events(watch, 2)] == [KeyValue, Deleted]
             ended_at = time.monotonic()
             await alone.ask()
             assert alone.held_until <= ended_at
-            await asyncio.to_thread(wait_until, lambda: well.asked_at > ended_at, DEADLINE_S, "another server's word")
-            assert (await until_answered(lambda: truth.range(well.key))).entries
+            await asyncio.to_thread(
+                wait_until, lambda: well.asked_at > ended_at, EVENT_TIMEOUT_S, "another server's word"
+            )
+            assert (await retry_until_available(lambda: truth.range(well.key))).entries
             for task in keeping:
                 task.cancel()
             await asyncio.wait(keeping)

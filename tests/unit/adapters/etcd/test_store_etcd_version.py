@@ -11,7 +11,7 @@ from typing import Any
 
 import grpc
 import pytest
-from support.stores import next_batch, on_loop, open_etcd, watching
+from support.stores import on_loop, open_etcd, open_watch, read_next_batch
 from testbed.etcd import run_etcd
 from testbed.etcd_programs import needs_packaged_etcd
 from testbed.ports import free_port
@@ -58,7 +58,7 @@ def test__data_may_be_lost__if_one_server_is_of_a_faulty_version(versions: tuple
         with run_servers(*versions) as spec:
             async with open_etcd(spec) as store:
                 for _ in range(2):
-                    reason = await store.data_loss()
+                    reason = await store.explain_data_loss_risk()
                     assert reason.startswith(f"etcd {faulty} at 127.0.0.1:{spec.endpoints[1][1]}" if faulty else "")
                     assert bool(reason) is bool(faulty)
 
@@ -73,9 +73,9 @@ async def test__version_with_known_faults__is_logged_once_and_used(
     with run_etcd(tmp_path) as cluster:
         async with open_etcd(cluster.spec()) as store:
             for number in range(2):
-                async with watching(store, "key", from_revision=1) as (watch, _):
+                async with open_watch(store, "key", from_revision=1) as (watch, _):
                     await store.put(f"key/{number}", "")
-                    assert (await next_batch(watch)).events
+                    assert (await read_next_batch(watch)).events
     (warning,) = (record for record in caplog.records if record.levelno == logging.WARNING)
     assert warning.getMessage().startswith(f"{cluster.nodes[0].address}: etcd 3.5.1 has known bugs: ")
     assert "Remedy: run etcd 3.5.13 or later" in warning.getMessage()

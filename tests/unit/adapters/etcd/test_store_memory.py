@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.stores import DEADLINE_S, events_of, next_batch, on_loop, watching
+from support.stores import EVENT_TIMEOUT_S, collect_events, on_loop, open_watch, read_next_batch
 
-from quaestor_actors.adapters.etcd.memory import HISTORY_EVENTS, MemoryStore
+from quaestor_actors.adapters.etcd.memory import MAX_HISTORY_EVENTS, MemoryStore
 from quaestor_actors.core.store import (
     CompactedError,
     Delete,
@@ -54,8 +54,8 @@ async def test__leases__end_in_order_without_any_call() -> None:
     for ttl_s in (0.1, 0.02, 0.06):
         lease = await store.grant(ttl_s)
         revision = await store.put(str(ttl_s), "", lease=lease.lease)
-    async with watching(store, "", from_revision=revision + 1) as (watch, _):
-        assert [event.key for event in await events_of(watch, 3)] == ["0.02", "0.06", "0.1"]
+    async with open_watch(store, "", from_revision=revision + 1) as (watch, _):
+        assert [event.key for event in await collect_events(watch, 3)] == ["0.02", "0.06", "0.1"]
     await store.close()
 
 
@@ -66,13 +66,13 @@ async def test__lease__that_is_kept_alive_by_the_clock__survives_its_timer() -> 
     short, long = await store.grant(0.01), await store.grant(0.02)
     await store.put("short", "", lease=short.lease)
     revision = await store.put("long", "", lease=long.lease)
-    async with watching(store, "", from_revision=revision + 1) as (watch, _):
-        waiting = asyncio.create_task(next_batch(watch))
+    async with open_watch(store, "", from_revision=revision + 1) as (watch, _):
+        waiting = asyncio.create_task(read_next_batch(watch))
         # The loop's time passes and its timers fire, while the store's clock stands still.
         await asyncio.wait([waiting], timeout=0.05)
         assert not waiting.done()
         clock.now += 0.015
-        assert (await asyncio.wait_for(waiting, DEADLINE_S)).events == (
+        assert (await asyncio.wait_for(waiting, EVENT_TIMEOUT_S)).events == (
             Deleted(key="short", mod_revision=revision + 1),
         )
     await store.close()
@@ -83,15 +83,15 @@ async def test__history__is_bounded_even_for_a_watch_that_falls_behind() -> None
     store = MemoryStore()
     start = await store.put("key", "")
     async with (
-        watching(store, "key", from_revision=start + 1) as (slow, _),
-        watching(store, "key", from_revision=start + 2) as (barely, _),
+        open_watch(store, "key", from_revision=start + 1) as (slow, _),
+        open_watch(store, "key", from_revision=start + 2) as (barely, _),
     ):
         await store.put("other", "")
-        for _ in range(HISTORY_EVENTS // 100):
+        for _ in range(MAX_HISTORY_EVENTS // 100):
             await store.transact([Put(key=f"key{number}", value="") for number in range(100)])
         with pytest.raises(CompactedError):
-            await next_batch(slow)
-        assert len(await events_of(barely, HISTORY_EVENTS)) == HISTORY_EVENTS
+            await read_next_batch(slow)
+        assert len(await collect_events(barely, MAX_HISTORY_EVENTS)) == MAX_HISTORY_EVENTS
     with pytest.raises(CompactedError):
         await anext(store.watch("key", from_revision=start + 1))
     await store.close()

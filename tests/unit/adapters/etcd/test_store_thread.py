@@ -14,7 +14,7 @@ from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.core.registry import owner_record
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.registry.registrar_state import Event
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put, Store
@@ -23,23 +23,23 @@ from quaestor_actors.core.store_requests import (
     ChangeStore,
     FollowingFailed,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysListed,
     LeaseFailed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
+    ListAllKeys,
+    RevokeLease,
     StoreChanged,
-    Watched,
     WatchKeys,
-    Write,
     WriteDone,
     WriteFailed,
+    WriteKeys,
 )
 
 WAIT_S = 10.0
-OWNER = Owner(cluster="hello", host="a1", pid=17)
+OWNER = LeaseOwner(cluster="hello", host="a1", pid=17)
 
 E = TypeVar("E", bound=Event | StoreChanged | ChangeFailed)
 
@@ -47,7 +47,7 @@ E = TypeVar("E", bound=Event | StoreChanged | ChangeFailed)
 class Story:
     """A store thread and its events."""
 
-    def __init__(self, *stores: Store, owner: Owner | None = OWNER) -> None:
+    def __init__(self, *stores: Store, owner: LeaseOwner | None = OWNER) -> None:
         self.events: queue.Queue[Event | StoreChanged | ChangeFailed | BaseException] = queue.Queue()
         put = self.events.put
         self.thread = StoreThread(stores, prefix="services/", owner=owner, on_event=put, on_crash=put)
@@ -63,16 +63,16 @@ class Story:
         return self.next_event(LeaseHeld).lease
 
     def list(self, number: int = 1) -> dict[str, KeyValue]:
-        self.thread.perform(ListAll(number=number))
-        return {entry.key: entry for entry in self.next_event(Listed).listing.entries}
+        self.thread.perform(ListAllKeys(number=number))
+        return {entry.key: entry for entry in self.next_event(KeysListed).listing.entries}
 
     def write(self, lease: int, *keys: str) -> WriteDone:
-        self.thread.perform(Write(lease=lease, puts=tuple((key, "Worker") for key in keys), removals=()))
+        self.thread.perform(WriteKeys(lease=lease, puts=tuple((key, "Worker") for key in keys), removals=()))
         return self.next_event(WriteDone)
 
 
 @contextmanager
-def running(*stores: Store, owner: Owner | None = OWNER) -> Iterator[Story]:
+def running(*stores: Store, owner: LeaseOwner | None = OWNER) -> Iterator[Story]:
     story = Story(*stores, owner=owner)
     story.thread.start()
     try:
@@ -91,12 +91,12 @@ def test__lease__is_granted_with_its_owners_record__kept_alive__and_revoked() ->
     with running(store) as story:
         lease = story.grant()
         record = story.thread._loop.call(store.range(owner_record.PREFIX)).result().entries[0]
-        assert (owner_record.lease_of(record.key), owner_record.decode(record.value)) == (lease, OWNER)
+        assert (owner_record.parse_owner_key(record.key), owner_record.decode_owner(record.value)) == (lease, OWNER)
         assert record.lease == lease
-        story.thread.perform(KeepAlive(lease=lease))
+        story.thread.perform(KeepLeaseAlive(lease=lease))
         assert story.next_event(LeaseHeld).lease == lease
-        story.thread.perform(Revoke(lease=lease))
-        story.thread.perform(KeepAlive(lease=lease))
+        story.thread.perform(RevokeLease(lease=lease))
+        story.thread.perform(KeepLeaseAlive(lease=lease))
         assert story.next_event(LeaseGone).lease == lease
 
 
@@ -104,7 +104,9 @@ def test__written_keys__are_listed() -> None:
     with running(MemoryStore()) as story:
         lease = story.grant()
         done = story.write(lease, "services/a", "services/b")
-        assert done == WriteDone(lease=lease, put=("services/a", "services/b"), revision=done.revision, removed=())
+        assert done == WriteDone(
+            lease=lease, put_keys=("services/a", "services/b"), revision=done.revision, removed_keys=()
+        )
         found = story.list()
         assert {key: (each.value, each.lease, each.mod_revision) for key, each in found.items()} == {
             "services/a": ("Worker", lease, done.revision),
@@ -119,16 +121,16 @@ def test__removal__spares_keys_under_another_lease() -> None:
         story.write(lease, "services/a", "services/b", "services/c")
         story.write(other, "services/b")
         removals = tuple((key, lease) for key in ("services/a", "services/b", "services/c", "services/gone"))
-        story.thread.perform(Write(lease=lease, puts=(), removals=removals))
-        assert story.next_event(WriteDone).removed == tuple(key for key, _ in removals)
+        story.thread.perform(WriteKeys(lease=lease, puts=(), removals=removals))
+        assert story.next_event(WriteDone).removed_keys == tuple(key for key, _ in removals)
         assert set(story.list()) == {"services/b"}
 
 
 def test__write_under_an_ended_lease__reports_the_lease() -> None:
     with running(MemoryStore()) as story:
-        story.thread.perform(Write(lease=4711, puts=(("services/a", "x"),), removals=()))
+        story.thread.perform(WriteKeys(lease=4711, puts=(("services/a", "x"),), removals=()))
         failed = story.next_event(WriteFailed)
-        assert (failed.keys, failed.gone) == (("services/a",), 4711)
+        assert (failed.keys, failed.expired_lease) == (("services/a",), 4711)
 
 
 def test__change__is_made_if_its_conditions_hold() -> None:
@@ -141,10 +143,10 @@ def test__change__is_made_if_its_conditions_hold() -> None:
         )
         story.thread.perform(change)
         made = story.next_event(StoreChanged)
-        assert (made.number, made.succeeded) == (1, True)
+        assert (made.number, made.has_succeeded) == (1, True)
         assert story.list()["services/a"].mod_revision == made.revision
         story.thread.perform(change)
-        assert not story.next_event(StoreChanged).succeeded
+        assert not story.next_event(StoreChanged).has_succeeded
 
 
 def test__change_with_a_put_under_an_ended_lease__fails() -> None:
@@ -167,16 +169,16 @@ def test__watch__delivers_changes_until_another_one_replaces_it() -> None:
     with running(MemoryStore()) as story:
         lease = story.grant()
         story.thread.perform(WatchKeys(number=1, from_revision=1))
-        assert story.next_event(Watched).batch.events == ()
-        story.thread.perform(Write(lease=lease, puts=(("services/a", "x"),), removals=()))
+        assert story.next_event(KeyChangesReceived).batch.events == ()
+        story.thread.perform(WriteKeys(lease=lease, puts=(("services/a", "x"),), removals=()))
         # The two come in any order.
         events = [story.events.get(timeout=WAIT_S) for _ in range(2)]
-        watched = next(each for each in events if isinstance(each, Watched))
+        watched = next(each for each in events if isinstance(each, KeyChangesReceived))
         assert [event.key for event in watched.batch.events] == ["services/a"]
         story.thread.perform(WatchKeys(number=2, from_revision=watched.batch.revision + 1))
-        assert story.next_event(Watched).number == 2
-        story.thread.perform(Revoke(lease=lease))
-        last = story.next_event(Watched)
+        assert story.next_event(KeyChangesReceived).number == 2
+        story.thread.perform(RevokeLease(lease=lease))
+        last = story.next_event(KeyChangesReceived)
         assert (last.number, [type(event) for event in last.batch.events]) == (2, [Deleted])
 
 
@@ -191,14 +193,14 @@ def test__watch_from_a_compacted_revision__reports_that() -> None:
         story.thread._loop.call(compact()).result()
         story.thread.perform(WatchKeys(number=3, from_revision=1))
         failed = story.next_event(FollowingFailed)
-        assert (failed.number, failed.compacted) == (3, True)
+        assert (failed.number, failed.is_compacted) == (3, True)
 
 
 def test__store_that_never_answers__is_left_for_the_next_one() -> None:
     with running(dead_etcd(), MemoryStore()) as story:
-        story.thread.perform(ListAll(number=1))
+        story.thread.perform(ListAllKeys(number=1))
         failed = story.next_event(FollowingFailed)
-        assert (failed.number, failed.compacted, failed.refused) == (1, False, False)
+        assert (failed.number, failed.is_compacted, failed.is_refused) == (1, False, False)
         assert "no connection to 127.0.0.1:" in failed.reason
         story.grant()
         story.list(number=2)
@@ -208,11 +210,11 @@ def test__every_failed_request__has_a_reason() -> None:
     with running(dead_etcd()) as story:
         story.thread.perform(GrantLease(ttl_s=10))
         assert "no connection" in story.next_event(LeaseFailed).reason
-        story.thread.perform(KeepAlive(lease=1))
+        story.thread.perform(KeepLeaseAlive(lease=1))
         assert "no connection" in story.next_event(LeaseFailed).reason
         story.thread.perform(WatchKeys(number=1, from_revision=1))
         assert "no connection" in story.next_event(FollowingFailed).reason
-        story.thread.perform(Write(lease=1, puts=(("services/a", "x"),), removals=()))
+        story.thread.perform(WriteKeys(lease=1, puts=(("services/a", "x"),), removals=()))
         assert "no connection" in story.next_event(WriteFailed).reason
         story.thread.perform(ChangeStore(number=1, operations=(Put(key="services/a", value="x"),), conditions=()))
         assert "no connection" in story.next_event(ChangeFailed).reason

@@ -18,7 +18,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections import server_connection
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.server_connection import Server
+from quaestor_actors.adapters.connections.server_connection import ServerTarget
 from quaestor_actors.adapters.health import idleness
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
@@ -140,7 +140,7 @@ def test__every_location_of_a_service_is_busy__clients_still_get_them(port: int,
         requests = watched.begin(2)
         assert balancer.expect_withheld(one) == "busy: no load report within 0.5 s"
         assert balancer.all("Pool") == balancer.top("Pool") == [port]
-        assert [each.load for each in balancer.balancer.status().locations] == [1.0]
+        assert [each.load for each in balancer.balancer.build_status().locations] == [1.0]
         watched.finish()
         assert [request.result(10) for request in requests] == [b"done"] * 2
         balancer.expect_offered(one)
@@ -151,12 +151,12 @@ def test__server_is_too_busy_to_report_its_load__is_not_idle(
 ) -> None:
     looks = []
 
-    async def server_answers(server: Server, *, timeout_s: float) -> bool:
+    async def server_answers(server: ServerTarget, *, timeout_s: float) -> bool:
         looks.append(server)
-        return await server_connection.server_answers(server, timeout_s=timeout_s)
+        return await server_connection.is_server_responsive(server, timeout_s=timeout_s)
 
-    monkeypatch.setattr(idleness, "ANSWER_S", 0.3)
-    monkeypatch.setattr(idleness, "server_answers", server_answers)
+    monkeypatch.setattr(idleness, "REPORT_LOAD_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(idleness, "is_server_responsive", server_answers)
     heard = Heard()
     loop = LoopThread(name="test", on_crash=heard.crash)
     loop.start()

@@ -17,15 +17,15 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import (
-    CONNECTING_SERVICES,
-    SHARING_SERVICES,
+    MAX_CONNECTING_SERVICES,
+    MAX_SERVICES_PER_CONNECTION,
     HealthReport,
     HealthTarget,
     HealthTiming,
     HealthWatch,
 )
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.worker.own_threads import run_on
+from quaestor_actors.worker.own_threads import assign_thread_pools
 
 DEADLINE_S = 10.0
 # Longer than a test, so that a change cannot come from a regular check.
@@ -101,19 +101,19 @@ def many(count: int) -> dict[str, str]:
 
 def test__services_of_one_server__share_a_connection_but_not_their_health(watching: Watching) -> None:
     with TinyServer() as server:
-        server.set("Other", NOT_SERVING)
+        server.update_term("Other", NOT_SERVING)
         watching.add(server.port, one="Worker", other="Other")
         watching.expect(Health.SERVING, "one")
         watching.expect(Health.NOT_SERVING, "other")
-        server.set("Worker", NOT_SERVING)
-        server.set("Other", SERVING)
+        server.update_term("Worker", NOT_SERVING)
+        server.update_term("Other", SERVING)
         watching.expect(Health.NOT_SERVING, "one")
         watching.expect(Health.SERVING, "other")
         assert connections(server.port) == 1
 
 
 def test__more_services_than_the_limit__use_another_connection(watching: Watching) -> None:
-    services = many(SHARING_SERVICES + 1)
+    services = many(MAX_SERVICES_PER_CONNECTION + 1)
     # A watch occupies a thread of the server for each service; a check does not.
     with TinyServer(has_watch=False) as server:
         watching.add(server.port, **services)
@@ -125,11 +125,11 @@ def test__one_target_is_removed__the_others_stay_and_the_last_one_closes_the_con
     watching: Watching,
 ) -> None:
     with TinyServer() as server:
-        server.set("Other", SERVING)
+        server.update_term("Other", SERVING)
         watching.add(server.port, one="Worker", other="Other")
         watching.expect(Health.SERVING, "one", "other")
         watching.remove("one")
-        server.set("Other", NOT_SERVING)
+        server.update_term("Other", NOT_SERVING)
         watching.expect(Health.NOT_SERVING, "other")
         assert connections(server.port) == 1
         watching.remove("other")
@@ -138,7 +138,7 @@ def test__one_target_is_removed__the_others_stay_and_the_last_one_closes_the_con
 
 def test__new_target_after_a_removal__gets_a_new_connection(watching: Watching) -> None:
     with TinyServer() as server:
-        server.set("Other", SERVING)
+        server.update_term("Other", SERVING)
         watching.add(server.port, one="Worker", other="Other")
         watching.expect(Health.SERVING, "one", "other")
         # Like after another process has taken over the port, while the old one still serves its open connections.
@@ -149,12 +149,12 @@ def test__new_target_after_a_removal__gets_a_new_connection(watching: Watching) 
 def test__server_is_lost_and_comes_back__all_targets_are_reported_over_one_connection(watching: Watching) -> None:
     with reserved_port() as port:
         with TinyServer(port) as server:
-            server.set("Other", SERVING)
+            server.update_term("Other", SERVING)
             watching.add(port, one="Worker", other="Other")
             watching.expect(Health.SERVING, "one", "other")
         watching.expect(Health.UNREACHABLE, "one", "other")
         with TinyServer(port) as server:
-            server.set("Other", NOT_SERVING)
+            server.update_term("Other", NOT_SERVING)
             watching.expect(Health.SERVING, "one")
             watching.expect(Health.NOT_SERVING, "other")
             expect_connections(1, port)
@@ -168,7 +168,7 @@ def test__same_service_for_another_key__gets_the_known_health(watching: Watching
         watching.expect(Health.SERVING, "same")
         assert connections(server.port) == 1
         watching.remove("one")
-        server.set("Worker", NOT_SERVING)
+        server.update_term("Worker", NOT_SERVING)
         watching.expect(Health.NOT_SERVING, "same")
 
 
@@ -184,11 +184,11 @@ def test__new_target_at_a_lost_server__connects_at_once(watching: Watching) -> N
 
 def test__polled_services__change_one_by_one(asking: Watching) -> None:
     with TinyServer(has_watch=False) as server:
-        server.set("Other", SERVING)
+        server.update_term("Other", SERVING)
         asking.add(server.port, one="Worker", other="Other")
         asking.expect(Health.SERVING, "one", "other")
         asking.remove("one")
-        server.set("Other", NOT_SERVING)
+        server.update_term("Other", NOT_SERVING)
         asking.expect(Health.NOT_SERVING, "other")
         assert connections(server.port) == 1
 
@@ -197,7 +197,7 @@ def test__many_silent_servers__do_not_block_the_connection_to_another(watching: 
     with socket.socket() as mute, TinyServer() as server:
         mute.bind(("127.0.0.1", 0))
         mute.listen()
-        watching.add(mute.getsockname()[1], **many(CONNECTING_SERVICES))
+        watching.add(mute.getsockname()[1], **many(MAX_CONNECTING_SERVICES))
         watching.add(server.port, one="Worker")
         watching.expect(Health.SERVING, "one")
 
@@ -208,7 +208,7 @@ def test__server_without_a_thread_for_another_watcher__is_polled_instead() -> No
     servicer.set("Other", SERVING)
     server = grpc.server(ThreadPoolExecutor(1))
     with ThreadPoolExecutor(1) as control, closing(Watching(IMPATIENT)) as watching:
-        health_pb2_grpc.add_HealthServicer_to_server(run_on(servicer, Check=control), server)
+        health_pb2_grpc.add_HealthServicer_to_server(assign_thread_pools(servicer, Check=control), server)
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         watching.add(port, one="Worker", other="Other")

@@ -30,8 +30,8 @@ def connect(monkeypatch: pytest.MonkeyPatch) -> Mock:
 @contextmanager
 def balancer(first_pause_s: float, *, has_dns: bool = False) -> Iterator[RunningBalancer]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(grpc_health, "FIRST_RETRY_S", 0.005)
-        patch.setattr(location_watch, "CHECK_PAUSE_S", 0.001)
+        patch.setattr(grpc_health, "MIN_RECONNECT_DELAY_S", 0.005)
+        patch.setattr(location_watch, "TCP_CHECK_INTERVAL_S", 0.001)
         for module in (grpc_health, location_watch):
             patch.setattr(module, "GRPC_PAUSES_S", (first_pause_s, 600.0))
         with closing(RunningBalancer(dns=DnsSpec(port=free_port()) if has_dns else None)) as running:

@@ -16,7 +16,13 @@ from unit.adapters.plain_servers import OFTEN_S, AnswerServer, Probing, command,
 
 from quaestor_actors.adapters.connections.tcp import is_connected_to_itself
 from quaestor_actors.adapters.health.grpc_health import HealthReport
-from quaestor_actors.adapters.health.plain_probes import CHECKS_AT_ONCE, PlainProbe, PlainTarget, Verdict, _spread
+from quaestor_actors.adapters.health.plain_probes import (
+    MAX_CONCURRENT_CHECKS,
+    CheckResult,
+    PlainProbe,
+    PlainTarget,
+    _compute_phase_offset,
+)
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 
@@ -109,17 +115,17 @@ class Script:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *verdicts: Health) -> None:
         self.pauses: list[float] = []
-        self._verdicts = [Verdict(health=health, detail="scripted") for health in verdicts]
+        self._verdicts = [CheckResult(health=health, detail="scripted") for health in verdicts]
         monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.asyncio.sleep", self._sleep)
 
     def play(self, target: PlainTarget) -> list[float]:
         """Return the pauses in seconds, until the last verdict."""
-        probe = PlainProbe(target=target, check=self._check, spread=0.25, heard=Heard())
+        probe = PlainProbe(target=target, check=self._check, phase_offset=0.25, on_result=Heard())
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(probe.run())
         return self.pauses
 
-    async def _check(self) -> Verdict:
+    async def _check(self) -> CheckResult:
         return self._verdicts.pop(0)
 
     async def _sleep(self, pause_s: float) -> None:
@@ -157,19 +163,19 @@ def test__pace__lost__is_checked_at_least_every_second(monkeypatch: pytest.Monke
 def test__simultaneous_checks__are_limited(probing: Probing) -> None:
     with AnswerServer(http_answer(200)) as server:
         server.may_answer.clear()
-        keys = [f"target {number}" for number in range(CHECKS_AT_ONCE + 8)]
+        keys = [f"target {number}" for number in range(MAX_CONCURRENT_CHECKS + 8)]
         for key in keys:
             probing.add(http(server.port), key)
-        wait_until(lambda: server.most_unanswered == CHECKS_AT_ONCE, 10, "all turns to be taken")
+        wait_until(lambda: server.most_unanswered == MAX_CONCURRENT_CHECKS, 10, "all turns to be taken")
         server.may_answer.set()
         for key in keys:
             probing.expect(Health.SERVING, key)
-        assert server.most_unanswered == CHECKS_AT_ONCE
+        assert server.most_unanswered == MAX_CONCURRENT_CHECKS
 
 
 def test__spread__is_the_same_in_every_process_and_differs_between_keys() -> None:
-    shares = [_spread((f"Worker/{number}", 1)) for number in range(100)]
-    assert _spread(("Worker/1", 1)) == pytest.approx(0.698074390180409)
+    shares = [_compute_phase_offset((f"Worker/{number}", 1)) for number in range(100)]
+    assert _compute_phase_offset(("Worker/1", 1)) == pytest.approx(0.698074390180409)
     assert all(0 <= share < 1 for share in shares)
     for tenth in range(10):
         assert any(tenth / 10 <= share < (tenth + 1) / 10 for share in shares)

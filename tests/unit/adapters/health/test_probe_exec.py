@@ -12,9 +12,9 @@ import pytest
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import Probing, command
 
-from quaestor_actors.adapters.health.plain_probes import OUTPUT_BYTES, PlainTarget
+from quaestor_actors.adapters.health.plain_probes import OUTPUT_TAIL_BYTES, PlainTarget
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.secrets.masking import without_values
+from quaestor_actors.core.secrets.masking import mask_secrets
 
 
 @pytest.fixture
@@ -34,8 +34,8 @@ def test__exec__other_exit_code__is_not_serving_and_quotes_the_last_line(probing
 
 
 def test__exec__secret_where_the_output_is_cut__can_be_masked(probing: Probing) -> None:
-    probing.add(command(f"sh -c 'printf tulip-garden%{OUTPUT_BYTES - len('-garden')}s .; exit 1'"))
-    detail = without_values(probing.expect(Health.NOT_SERVING), ["tulip-garden"])
+    probing.add(command(f"sh -c 'printf tulip-garden%{OUTPUT_TAIL_BYTES - len('-garden')}s .; exit 1'"))
+    detail = mask_secrets(probing.expect(Health.NOT_SERVING), ["tulip-garden"])
     assert detail.startswith("the command exited with code 1: *** ")
 
 

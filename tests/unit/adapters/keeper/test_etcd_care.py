@@ -14,35 +14,35 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from support.stores import DEADLINE_S, on_loop
+from support.stores import EVENT_TIMEOUT_S, on_loop
 from testbed.etcd import EtcdCluster, run_etcd
 
-from quaestor_actors.adapters.etcd.members import EtcdMembers
-from quaestor_actors.adapters.keeper import member_care
-from quaestor_actors.adapters.keeper.care import EtcdCare
-from quaestor_actors.adapters.keeper.cluster_etcd import read_kept_etcd, read_rules
+from quaestor_actors.adapters.etcd.members import EtcdAdminClient
+from quaestor_actors.adapters.keeper import member_repair
+from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
-from quaestor_actors.adapters.keeper.member_care import MemberCare
+from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
+from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
 from quaestor_actors.core.etcd import upkeep
-from quaestor_actors.core.etcd.flags import flags_of
+from quaestor_actors.core.etcd.flags import parse_flags
 from quaestor_actors.core.store import StoreError, StoreFullError
 
 QUOTA = 4_000_000
-SMALL = (f"--quota-backend-bytes={QUOTA}", "--backend-batch-limit=1", *upkeep.own_arguments(()))
+SMALL = (f"--quota-backend-bytes={QUOTA}", "--backend-batch-limit=1", *upkeep.list_auto_compaction_arguments(()))
 VALUE = "x" * 100_000
 ASKED = re.compile(r"cannot defragment the etcd of (\S+)")
 
 
 @pytest.fixture(autouse=True)
 def _haste(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upkeep, "PAUSE_S", 0.05)
-    monkeypatch.setattr(upkeep, "BUSY_PAUSE_S", 0.05)
+    monkeypatch.setattr(upkeep, "CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(upkeep, "BUSY_CHECK_INTERVAL_S", 0.05)
 
 
 @asynccontextmanager
-async def connected(cluster: EtcdCluster, number: int = 0) -> AsyncIterator[EtcdMembers]:
+async def connected(cluster: EtcdCluster, number: int = 0) -> AsyncIterator[EtcdAdminClient]:
     spec = cluster.spec(endpoints=(cluster.nodes[number].endpoint,))
-    store = EtcdMembers(spec, environ={}, log=logging.getLogger("test"))
+    store = EtcdAdminClient(spec, environ={}, log=logging.getLogger("test"))
     try:
         yield store
     finally:
@@ -51,12 +51,12 @@ async def connected(cluster: EtcdCluster, number: int = 0) -> AsyncIterator[Etcd
 
 async def keep(cluster: EtcdCluster, number: int, *arguments: str, reaches_others: bool = True) -> None:
     """Do what the keeper actor of a host does."""
-    flags = flags_of([*cluster.nodes[number].plan.command, *arguments])
-    kept, rules = read_kept_etcd(flags, directory=Path(), owner=None), read_rules(flags)
+    flags = parse_flags([*cluster.nodes[number].plan.command, *arguments])
+    kept, rules = parse_local_etcd(flags, directory=Path(), owner=None), parse_upkeep_rules(flags)
     others = ClusterHosts(kept, cluster.spec(use_tls=not reaches_others), rules, environ={}, has_cookie=False)
     async with connected(cluster, number) as store:
-        care = EtcdCare(store, rules)
-        care.members = MemberCare(kept, store, others, restart=pytest.fail, report=lambda _: None)
+        care = EtcdMaintainer(store, rules)
+        care.members = MembershipMaintainer(kept, store, others, restart=pytest.fail, report=lambda _: None)
         try:
             await care.run()
         finally:
@@ -65,21 +65,21 @@ async def keep(cluster: EtcdCluster, number: int, *arguments: str, reaches_other
 
 @asynccontextmanager
 async def kept(cluster: EtcdCluster, **options: bool) -> AsyncIterator[None]:
-    async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as tasks:
+    async with asyncio.timeout(EVENT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
         keepers = [tasks.create_task(keep(cluster, number, **options)) for number in range(len(cluster.nodes))]
         yield
         for each in keepers:
             each.cancel()
 
 
-async def is_taken(store: EtcdMembers, key: str, value: str) -> bool:
+async def is_taken(store: EtcdAdminClient, key: str, value: str) -> bool:
     with suppress(StoreError):
         return await store.put(key, value) > 0
     await asyncio.sleep(0.05)
     return False
 
 
-async def fill(store: EtcdMembers) -> None:
+async def fill(store: EtcdAdminClient) -> None:
     with suppress(StoreFullError):
         while await store.put("large", VALUE):
             pass
@@ -111,7 +111,7 @@ async def test__member_that_runs_and_does_not_answer__ends_the_round(tmp_path: P
         async with connected(cluster) as store:
             await fill(store)
             async with kept(cluster, reaches_others=False):
-                while len(asked := ASKED.findall(caplog.text)) < upkeep.FULL_ROUNDS:  # noqa: ASYNC110 - no event
+                while len(asked := ASKED.findall(caplog.text)) < upkeep.DEFRAGMENT_ATTEMPTS_IF_FULL:  # noqa: ASYNC110 - no event
                     await asyncio.sleep(0.02)
     assert len(set(asked)) == 1
     assert "was defragmented" not in caplog.text
@@ -126,24 +126,24 @@ async def test__full_etcd_with_a_lost_member__takes_changes_again(tmp_path: Path
             async with kept(cluster):
                 while not await is_taken(store, "large", VALUE):
                     pass
-            assert not (await store.status()).is_full
+            assert not (await store.read_status()).is_full
 
 
 @on_loop
 async def test__member_without_a_host_that_never_starts__is_removed_after_a_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(member_care, "MEMBERS_S", 0.0)
-    monkeypatch.setattr(member_care, "UNSTARTED_S", 1.0)
+    monkeypatch.setattr(member_repair, "MEMBER_CHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(member_repair, "UNSTARTED_MEMBER_GRACE_S", 1.0)
     with run_etcd(tmp_path, "--strict-reconfig-check=false", size=2) as cluster:
         async with connected(cluster) as store:
-            await store.add("http://127.0.0.9:1")
+            await store.add_member("http://127.0.0.9:1")
             began = time.monotonic()
             async with kept(cluster):
-                while len(await store.members()) == 3:  # noqa: ASYNC110 - no event
+                while len(await store.list_members()) == 3:  # noqa: ASYNC110 - no event
                     await asyncio.sleep(0.05)
-            assert time.monotonic() - began >= member_care.UNSTARTED_S
-            assert all(each.name for each in await store.members())
+            assert time.monotonic() - began >= member_repair.UNSTARTED_MEMBER_GRACE_S
+            assert all(each.name for each in await store.list_members())
 
 
 @on_loop
@@ -151,7 +151,7 @@ async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path) -> None:
     with run_etcd(tmp_path, *SMALL) as cluster:
         before = cluster.ctl("member", "list")
         with pytest.raises(TimeoutError):
-            async with asyncio.timeout(10 * upkeep.PAUSE_S):
+            async with asyncio.timeout(10 * upkeep.CHECK_INTERVAL_S):
                 await keep(cluster, 0, f"--data-dir={tmp_path}/own", "--initial-advertise-peer-urls=http://127.0.0.1:1")
         assert cluster.ctl("member", "list") == before
 
@@ -159,16 +159,16 @@ async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path) -> None:
 @pytest.mark.long
 @on_loop
 async def test__key_that_is_rewritten__never_fills_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upkeep, "MEMORY_BYTES", QUOTA)
-    monkeypatch.setattr(upkeep, "MEMORY_ENTRIES", 300)
+    monkeypatch.setattr(upkeep, "LOG_FLUSH_THRESHOLD_BYTES", QUOTA)
+    monkeypatch.setattr(upkeep, "IN_MEMORY_LOG_ENTRIES", 300)
     with run_etcd(tmp_path, *SMALL) as cluster:
         async with connected(cluster) as store, kept(cluster):
             for _ in range(3 * QUOTA // len(VALUE)):
                 await store.put("large", VALUE)
                 # As fast as the keeper follows, however busy this machine is.
-                while (await store.status()).used_bytes > QUOTA / 2:
+                while (await store.read_status()).used_bytes > QUOTA / 2:
                     await store.put("small", "")
                     await asyncio.sleep(0.02)
-            while (status := await store.status()).log_index < status.revision + upkeep.MEMORY_ENTRIES:  # noqa: ASYNC110 - no event
+            while (status := await store.read_status()).log_index < status.revision + upkeep.IN_MEMORY_LOG_ENTRIES:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(0.02)
             assert status.size_bytes < QUOTA

@@ -19,10 +19,10 @@ from testbed.etcd import EtcdCluster, program, run_etcd
 from testbed.etcd_programs import install, needs_packaged_etcd
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.etcd.wal import identity_in
-from quaestor_actors.adapters.members.etcd_start import EtcdAccount, StartOptions, build_start
-from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
-from quaestor_actors.core.etcd.last_run import CRASHES
+from quaestor_actors.adapters.etcd.wal import read_data_owner
+from quaestor_actors.adapters.members.etcd_start import EtcdAccount, EtcdStartOptions, build_start_command
+from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
+from quaestor_actors.core.etcd.last_run import CRASHES_MEANING_DAMAGE
 
 NEW = "127.0.0.2"
 HASTE = ("--unsafe-no-fsync", "--heartbeat-interval", "50", "--election-timeout", "500")
@@ -45,19 +45,21 @@ class Newcomer:
         self.url = peers.advertised_url
         self.data = folder / "new"
         member = EtcdMember(
-            clients=clients,
-            peers=peers,
+            client_listener=clients,
+            peer_listener=peers,
             hosts=("127.0.0.1", NEW),
             data_directory=str(self.data),
             token="c",  # noqa: S106 - no secret
         )
-        self.command = [str(program("etcd")), *etcd_arguments(member), *HASTE]
+        self.command = [str(program("etcd")), *build_etcd_arguments(member), *HASTE]
         self.log = folder / "new.log"
 
     @contextmanager
     def run(self) -> Iterator[subprocess.Popen[bytes]]:
         with self.log.open("ab") as log:
-            command, environment = build_start(self.command, {**os.environ, "http_proxy": "x"}, StartOptions())
+            command, environment = build_start_command(
+                self.command, {**os.environ, "http_proxy": "x"}, EtcdStartOptions()
+            )
             process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         try:
             yield process
@@ -98,7 +100,7 @@ def test__added_member__joins_and_later_starts_with_its_data(cluster: EtcdCluste
     add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
-    identity = identity_in(new.data / "member" / "wal")
+    identity = read_data_owner(new.data / "member" / "wal")
     assert identity is not None
     assert f"{identity.member_id}, started, {NEW}" in cluster.ctl("member", "list")
     # A member that hangs does not delay the start for long.
@@ -106,7 +108,7 @@ def test__added_member__joins_and_later_starts_with_its_data(cluster: EtcdCluste
     with new.run():
         new.expect("became follower")
     cluster.nodes[0].resume()
-    assert identity_in(new.data / "member" / "wal") == identity
+    assert read_data_owner(new.data / "member" / "wal") == identity
 
 
 @needs_packaged_etcd
@@ -138,7 +140,7 @@ def test__member_that_has_lost_its_data__waits_for_the_others_and_joins_as_a_new
     add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
-    before = identity_in(new.data / "member" / "wal")
+    before = read_data_owner(new.data / "member" / "wal")
     # The database alone is no data.
     shutil.rmtree(new.data / "member" / "wal")
     cluster.kill()
@@ -146,7 +148,7 @@ def test__member_that_has_lost_its_data__waits_for_the_others_and_joins_as_a_new
         new.expect("the first start needs all hosts at once")
         for node in cluster.nodes:
             node.start()
-        wait_until(lambda: identity_in(new.data / "member" / "wal") not in {None, before}, 20, "another member")
+        wait_until(lambda: read_data_owner(new.data / "member" / "wal") not in {None, before}, 20, "another member")
         wait_until(lambda: has_joined(cluster), 20, "the new member")
     assert (new.data / "member.unused-1" / "snap" / "db").exists()
 
@@ -182,15 +184,15 @@ def test__member_with_damaged_or_copied_data__joins_as_a_new_one(cluster: EtcdCl
         cluster.ctl("put", "key", "v" * 2000)
         log = next(new.data.glob("member/wal/*.wal"))
         wait_until(lambda: b"v" * 2000 in _read_start(log), 20, "the put in its log")
-    for harm, crashes in ((damage_log, 1), (cut_database, CRASHES), (copy_other_disk, 0)):
-        before = identity_in(new.data / "member" / "wal")
+    for harm, crashes in ((damage_log, 1), (cut_database, CRASHES_MEANING_DAMAGE), (copy_other_disk, 0)):
+        before = read_data_owner(new.data / "member" / "wal")
         harm(new, cluster)
-        void = {None, before, identity_in(new.data / "member" / "wal")}
+        void = {None, before, read_data_owner(new.data / "member" / "wal")}
         for _ in range(crashes):
             with new.run() as process:
                 assert process.wait(20)
         with new.run():
-            wait_until(lambda void=void: identity_in(new.data / "member" / "wal") not in void, 20, harm.__name__)
+            wait_until(lambda void=void: read_data_owner(new.data / "member" / "wal") not in void, 20, harm.__name__)
             wait_until(lambda: has_joined(cluster), 20, "the new member")
 
 
@@ -206,7 +208,7 @@ def test__only_member_without_its_log__does_not_start_and_names_the_remedy(
         file.unlink()
     if not keeps_directory:
         shutil.rmtree(log)
-    command, environment = build_start(node.plan.command, os.environ, StartOptions())
+    command, environment = build_start_command(node.plan.command, os.environ, EtcdStartOptions())
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=20, check=False)
     assert done.returncode == 1
     assert "its log is gone" in done.stderr
@@ -249,9 +251,17 @@ def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> N
         (etcd := directory / "etcd").write_text('#!/bin/sh\necho "$(id -u) $(id -G) $HOME"\n')
         etcd.chmod(0o755)
         listener = EtcdListener(host=NEW, address=NEW, port=1)
-        member = EtcdMember(clients=listener, peers=listener, hosts=(NEW,), data_directory=f"{name}/data", token="c")  # noqa: S106 - no secret
-        options = StartOptions(account=EtcdAccount(user.pw_uid, user.pw_gid, [user.pw_gid]))
-        command, environment = build_start([str(etcd), *etcd_arguments(member)], {**os.environ, "HOME": name}, options)
+        member = EtcdMember(
+            client_listener=listener,
+            peer_listener=listener,
+            hosts=(NEW,),
+            data_directory=f"{name}/data",
+            token="c",  # noqa: S106 - no secret
+        )
+        options = EtcdStartOptions(account=EtcdAccount(user.pw_uid, user.pw_gid, [user.pw_gid]))
+        command, environment = build_start_command(
+            [str(etcd), *build_etcd_arguments(member)], {**os.environ, "HOME": name}, options
+        )
         assert "HOME" not in environment
         done = subprocess.run(command, env=environment, cwd=name, stdout=subprocess.PIPE, text=True, check=True)
         assert done.stdout == f"{user.pw_uid} {user.pw_gid} {name}\n"
@@ -261,4 +271,4 @@ def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> N
 @pytest.mark.parametrize("content", [b"", b"no log", b"\xff" * 5000, bytes(64)])
 def test__damaged_log__has_no_owner(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "0-0.wal").write_bytes(content)
-    assert identity_in(tmp_path) is None
+    assert read_data_owner(tmp_path) is None

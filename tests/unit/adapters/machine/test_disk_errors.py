@@ -9,24 +9,24 @@ from pathlib import Path
 import pytest
 from support.small_disks import small_disk, why_not
 
-from quaestor_actors.adapters.machine.disk_faults import fault_of, faults_of
+from quaestor_actors.adapters.machine.disk_errors import find_write_error, list_write_errors
 
 PRINT_FAULT = """
 import sys
 from pathlib import Path
-from quaestor_actors.adapters.machine.disk_faults import fault_of
-print(fault_of(Path(sys.argv[1])))
+from quaestor_actors.adapters.machine.disk_errors import find_write_error
+print(find_write_error(Path(sys.argv[1])))
 """
 
 
 def test__folder_that_can_be_written__has_no_fault(tmp_path: Path) -> None:
-    assert fault_of(tmp_path) == ""
-    assert faults_of([tmp_path, tmp_path / "missing"]) == []
+    assert find_write_error(tmp_path) == ""
+    assert list_write_errors([tmp_path, tmp_path / "missing"]) == []
     assert list(tmp_path.iterdir()) == []
 
 
 def test__missing_folder__is_a_fault(tmp_path: Path) -> None:
-    assert fault_of(tmp_path / "missing").endswith("missing: No such file or directory")
+    assert find_write_error(tmp_path / "missing").endswith("missing: No such file or directory")
 
 
 @pytest.mark.skipif(bool(why_not()), reason="no disks can be mounted here")

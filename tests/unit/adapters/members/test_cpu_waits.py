@@ -8,7 +8,7 @@ import sys
 
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.members.processor_waits import longest_wait_s
+from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_s
 
 
 def test__two_processes_share_a_processor__each_has_waited_for_it() -> None:
@@ -21,7 +21,7 @@ def test__two_processes_share_a_processor__each_has_waited_for_it() -> None:
     finally:
         os.sched_setaffinity(0, own)
     try:
-        wait_until(lambda: all(longest_wait_s(each.pid) > 0.1 for each in busy))
+        wait_until(lambda: all(measure_longest_cpu_wait_s(each.pid) > 0.1 for each in busy))
     finally:
         for each in busy:
             os.killpg(each.pid, 9)
@@ -31,4 +31,4 @@ def test__two_processes_share_a_processor__each_has_waited_for_it() -> None:
 def test__process_that_has_ended__has_not_waited() -> None:
     ended = subprocess.Popen(["/bin/true"], start_new_session=True)
     ended.wait()
-    assert longest_wait_s(ended.pid) == 0.0
+    assert measure_longest_cpu_wait_s(ended.pid) == 0.0

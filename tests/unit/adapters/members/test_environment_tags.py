@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.launching import without_secrets
+from quaestor_actors.adapters.members.launching import remove_secrets
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 
 AT_ONCE = "setsid sleep 1000 & echo $!; exec sleep 2000"
@@ -41,7 +41,7 @@ class House:
         mark = f"{self.folder} Worker/{number} {incarnation} 5161"
         spec = AgentSpec(agent_type="Worker", executable=str(path))
         watched = processes.spawn(
-            launch_spec(spec, 1), member=mark, port=5161, environment=dict(os.environ), log_path=log
+            build_launch_spec(spec, 1), member=mark, port=5161, environment=dict(os.environ), log_path=log
         )
         self.pids.append(watched.process.pid)
         child = int(wait_until(lambda: log.read_text().strip(), what="the child"))
@@ -54,7 +54,7 @@ class House:
 
     def clean_up(self) -> None:
         for pid in self.pids:
-            if start_ticks(pid) is not None:
+            if read_start_ticks(pid) is not None:
                 os.kill(pid, signal.SIGKILL)
 
 
@@ -69,21 +69,21 @@ def house(tmp_path: Path) -> Iterator[House]:
 def test__child_in_a_session_of_its_own__is_not_the_member(house: House, script: str) -> None:
     watched, child = house.start(script)
     wait_until(lambda: house.found() == [watched.process.pid], what="the member alone")
-    assert child in {each.pid for each in processes.find_marked(f"{house.folder} ")}
+    assert child in {each.pid for each in processes.find_tagged_processes(f"{house.folder} ")}
 
 
 @pytest.mark.parametrize("script", [AT_ONCE, DAEMON])
 def test__child_that_has_outlived_the_member__is_not_the_member(house: House, script: str) -> None:
     watched, child = house.start(script)
     processes.kill(watched)
-    assert processes.wait(watched, timeout_s=10)
+    assert processes.wait_for_exit(watched, timeout_s=10)
     processes.reap(watched)
     assert house.found() == []
-    assert start_ticks(child) is not None
+    assert read_start_ticks(child) is not None
 
 
 def test__cluster_that_a_member_has_launched__does_not_inherit_the_mark() -> None:
-    assert without_secrets({processes.MEMBER_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
+    assert remove_secrets({processes.MEMBER_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
 
 
 @pytest.mark.parametrize("incarnations", [(1, 2), (1, 1)])

@@ -12,17 +12,17 @@ from types import MappingProxyType
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.boot_clock import boot_clock
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import fencing_watchdog, processes
+from quaestor_actors.adapters.members.environment_tags import MEMBER_VARIABLE
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
-from quaestor_actors.adapters.members.marks import MEMBER_VARIABLE
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.state_file import StateFile
-from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
-from quaestor_actors.core.agent.state import Group
-from quaestor_actors.core.hosts.grants import Term
-from quaestor_actors.core.member.state import Member, MemberState
+from quaestor_actors.adapters.records.term_file import SavedTerm, TermFile
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.hosts.grants import LeaseTerm
+from quaestor_actors.core.member.state import MemberState, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import Slot
 
@@ -54,22 +54,22 @@ class Place:
 
     def note(self, agent: str, process: Started, *, foreign: bool = False) -> None:
         """Save a process in the state file as an agent's first member."""
-        ticks = start_ticks(process.pid)
+        ticks = read_start_ticks(process.pid)
         assert ticks is not None
-        member = Member(
+        member = SupervisedMember(
             member_id=f"{agent}/1",
             state=MemberState.SERVING,
             process=ProcessId(pid=process.pid, start_ticks=ticks),
             foreign=foreign,
         )
-        StateFile(self.directory / f"{agent}.json").save(Group(members=MappingProxyType({f"{agent}/1": member})))
+        StateFile(self.directory / f"{agent}.json").save(AgentState(members=MappingProxyType({f"{agent}/1": member})))
 
     def remember(self, *agents: str, ends_in_s: float | None) -> None:
-        term = None if ends_in_s is None else Term(lease=1, ends_at=boot_clock() + ends_in_s)
-        TermFile(self.directory).save(RememberedTerm(term=term, margin_s=0.5, agents=frozenset(agents)))
+        term = None if ends_in_s is None else LeaseTerm(lease=1, ends_at=read_boot_clock() + ends_in_s)
+        TermFile(self.directory).save(SavedTerm(term=term, margin_s=0.5, agents=frozenset(agents)))
 
     def start_warden(self) -> WatchedProcess:
-        started = fencing_watchdog.start(self.directory)
+        started = fencing_watchdog.ensure_watchdog(self.directory)
         self.wardens.append(started)
         return started
 
@@ -83,7 +83,7 @@ class Place:
                     stream.close()
         for each in {each.process: each for each in self.wardens}.values():
             processes.kill(each)
-            assert processes.wait(each, timeout_s=WAIT_S)
+            assert processes.wait_for_exit(each, timeout_s=WAIT_S)
 
 
 @pytest.fixture
@@ -100,12 +100,12 @@ def test__processes__are_found_by_their_mark_and_by_the_state_file(place: Place)
     place.note("Foreign", others[-1], foreign=True)
     floating = FloatingProcesses(place.directory)
     agents = ["Cron", "A B", "Foreign", "NeverStarted"]
-    assert set(floating.end(agents, lambda slot: slot.number == 2).values()) == {Slot("Cron", 2)}
+    assert set(floating.kill_members(agents, lambda slot: slot.number == 2).values()) == {Slot("Cron", 2)}
     assert marked.wait(WAIT_S) == -9
     assert noted.poll() is None
-    assert set(floating.end(agents, lambda _: True).values()) == {Slot("A B", 1)}
+    assert set(floating.kill_members(agents, lambda _: True).values()) == {Slot("A B", 1)}
     assert noted.wait(WAIT_S) == -9
-    assert floating.end(agents, lambda _: True) == {}
+    assert floating.kill_members(agents, lambda _: True) == {}
     assert [each.poll() for each in others] == [None] * len(others)
 
 
@@ -114,19 +114,19 @@ def test__processes_that_a_member_has_started__are_killed_with_it(place: Place) 
     assert leader.stdout is not None
     leader.stdout.readline()
     # For a moment after its start, a process has no environment.
-    wait_until(lambda: len(processes.find_marked(f"{place.directory}/")) == 2, WAIT_S, "both to be there")
-    ended = FloatingProcesses(place.directory).end(["Cron"], lambda _: True)
+    wait_until(lambda: len(processes.find_tagged_processes(f"{place.directory}/")) == 2, WAIT_S, "both to be there")
+    ended = FloatingProcesses(place.directory).kill_members(["Cron"], lambda _: True)
     assert len(ended) == 2
-    wait_until(lambda: not processes.find_marked(f"{place.directory}/"), WAIT_S, "both to end")
+    wait_until(lambda: not processes.find_tagged_processes(f"{place.directory}/"), WAIT_S, "both to end")
 
 
 def test__end_of_the_term__kills_all_floating_members_and_none_earlier(place: Place) -> None:
     copy, pinned = place.run("Cron.json Cron/1 1 0"), place.run("Worker.json Worker/1 1 0")
     place.remember("Cron", ends_in_s=3.0)
-    ends_at = boot_clock() + 2.5
+    ends_at = read_boot_clock() + 2.5
     place.start_warden()
     copy.wait(WAIT_S)
-    assert boot_clock() >= ends_at - 0.1
+    assert read_boot_clock() >= ends_at - 0.1
     assert pinned.poll() is None
     # A member that an agent starts without having noticed the end of the term.
     assert place.run("Cron.json Cron/1 2 0").wait(WAIT_S) == -9
@@ -136,12 +136,12 @@ def test__end_of_the_term__kills_all_floating_members_and_none_earlier(place: Pl
 def test__removed_term_file__its_last_term_still_counts(place: Place) -> None:
     copy = place.run("Cron.json Cron/1 1 0")
     place.remember("Cron", ends_in_s=3.0)
-    ends_at = boot_clock() + 2.5
+    ends_at = read_boot_clock() + 2.5
     place.start_warden()
-    wait_until(lambda: fencing_watchdog._running_warden(place.directory), WAIT_S, "it to be at work")
+    wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
     TermFile(place.directory).remove()
     assert copy.wait(WAIT_S) == -9
-    assert boot_clock() >= ends_at - 0.1
+    assert read_boot_clock() >= ends_at - 0.1
 
 
 @pytest.mark.long
@@ -152,9 +152,9 @@ def test__renewed_term__lets_members_run_on(place: Place) -> None:
 
     def is_long_over() -> bool:
         place.remember("Cron", ends_in_s=2.0)
-        return boot_clock() > over_at
+        return read_boot_clock() > over_at
 
-    over_at = boot_clock() + 4.0
+    over_at = read_boot_clock() + 4.0
     wait_until(is_long_over, WAIT_S, "the first term to be over")
     assert copy.poll() is None
 
@@ -163,18 +163,18 @@ def test__renewed_term__lets_members_run_on(place: Place) -> None:
 def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> None:
     place.remember("Cron", ends_in_s=3.0)
     first = place.start_warden()
-    wait_until(lambda: fencing_watchdog._running_warden(place.directory), WAIT_S, "it to be at work")
+    wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
     assert place.start_warden().process == first.process
     place.remember(ends_in_s=600.0)
-    assert processes.wait(first, timeout_s=WAIT_S)
+    assert processes.wait_for_exit(first, timeout_s=WAIT_S)
     second = place.start_warden()
     assert second.process != first.process
-    assert processes.wait(second, timeout_s=WAIT_S)
+    assert processes.wait_for_exit(second, timeout_s=WAIT_S)
 
 
 def test__warden_that_finds_another_running_warden__ends(place: Place) -> None:
     place.remember("Cron", ends_in_s=600.0)
     place.start_warden()
-    wait_until(lambda: fencing_watchdog._running_warden(place.directory), WAIT_S, "it to be at work")
+    wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
     (place.directory / fencing_watchdog.LOCK_NAME).write_text("")
-    assert processes.wait(place.start_warden(), timeout_s=WAIT_S)
+    assert processes.wait_for_exit(place.start_warden(), timeout_s=WAIT_S)

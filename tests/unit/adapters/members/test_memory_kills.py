@@ -12,13 +12,13 @@ import pytest
 from support.small_memory import ALLOCATE, LIMIT_MB, small_group
 
 from quaestor_actors.adapters.members import memory_kills, processes
-from quaestor_actors.adapters.members.memory_kills import MemoryKills
-from quaestor_actors.adapters.members.processes import Ending
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.adapters.members.memory_kills import OomKillDetector
+from quaestor_actors.adapters.members.processes import ProcessExit
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 
 PID = 77
-KILLED = Ending(reason="killed by SIGKILL", normal=False, peak_bytes=300 << 20)
+KILLED = ProcessExit(reason="killed by SIGKILL", is_normal=False, peak_bytes=300 << 20)
 BY_THE_KERNEL = "killed for memory at 300 MB: the machine or its control group had none left"
 
 
@@ -30,7 +30,7 @@ def counter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def logged(monkeypatch: pytest.MonkeyPatch, kills: dict[int, int] | None) -> None:
-    monkeypatch.setattr(memory_kills, "_logged_kills", lambda: kills)
+    monkeypatch.setattr(memory_kills, "_read_logged_kills", lambda: kills)
 
 
 def counted(counter: Path, number: int) -> None:
@@ -38,59 +38,59 @@ def counted(counter: Path, number: int) -> None:
 
 
 def test__number_has_grown__is_a_kill_for_memory(counter: Path) -> None:
-    kills = MemoryKills(counter)
-    assert kills.explained(KILLED, PID) == KILLED
+    kills = OomKillDetector(counter)
+    assert kills.explain_exit(KILLED, PID) == KILLED
     counted(counter, 8)
-    assert kills.explained(KILLED, PID).reason == BY_THE_KERNEL
-    assert kills.explained(KILLED, PID) == KILLED, "one kill explains one end"
+    assert kills.explain_exit(KILLED, PID).reason == BY_THE_KERNEL
+    assert kills.explain_exit(KILLED, PID) == KILLED, "one kill explains one end"
 
 
 def test__two_members_are_killed_together__both_are_named(counter: Path) -> None:
-    kills = MemoryKills(counter)
+    kills = OomKillDetector(counter)
     counted(counter, 9)
-    assert [kills.explained(KILLED, PID).reason for _ in range(3)] == [BY_THE_KERNEL, BY_THE_KERNEL, KILLED.reason]
+    assert [kills.explain_exit(KILLED, PID).reason for _ in range(3)] == [BY_THE_KERNEL, BY_THE_KERNEL, KILLED.reason]
 
 
 def test__another_program_was_killed__a_later_kill_by_hand_is_one(counter: Path) -> None:
-    kills = MemoryKills(counter)
+    kills = OomKillDetector(counter)
     counted(counter, 8)
-    kills.look()
-    assert kills.explained(KILLED, PID) == KILLED
+    kills.refresh_kill_count()
+    assert kills.explain_exit(KILLED, PID) == KILLED
 
 
 def test__kernel_s_log__says_who_it_was_and_how_large(counter: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    kills = MemoryKills(counter)
+    kills = OomKillDetector(counter)
     counted(counter, 9)
     logged(monkeypatch, {PID: 210 << 20})
-    assert kills.explained(KILLED, PID + 1) == KILLED, "killed by hand just after another process was for memory"
-    assert kills.explained(KILLED, PID).reason.startswith("killed for memory at 210 MB: ")
-    unknown = Ending(reason=processes.UNKNOWN_END, normal=False)
-    assert kills.explained(unknown, PID).reason.startswith("killed for memory at 210 MB: ")
+    assert kills.explain_exit(KILLED, PID + 1) == KILLED, "killed by hand just after another process was for memory"
+    assert kills.explain_exit(KILLED, PID).reason.startswith("killed for memory at 210 MB: ")
+    unknown = ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, is_normal=False)
+    assert kills.explain_exit(unknown, PID).reason.startswith("killed for memory at 210 MB: ")
 
 
 def test__end_that_another_process_knows__is_not_guessed(counter: Path) -> None:
-    kills = MemoryKills(counter)
+    kills = OomKillDetector(counter)
     counted(counter, 8)
-    unknown = Ending(reason=processes.UNKNOWN_END, normal=False)
-    assert kills.explained(unknown, PID) == unknown
+    unknown = ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, is_normal=False)
+    assert kills.explain_exit(unknown, PID) == unknown
 
 
 @pytest.mark.parametrize("reason", ["exited with code 1", "killed by SIGTERM", "killed by SIGSEGV"])
 def test__other_end_at_that_time__is_left_alone(counter: Path, reason: str) -> None:
-    kills = MemoryKills(counter)
+    kills = OomKillDetector(counter)
     counted(counter, 8)
-    ending = Ending(reason=reason, normal=False, peak_bytes=1)
-    assert kills.explained(ending, PID) == ending
-    assert kills.explained(KILLED, PID).reason == BY_THE_KERNEL, "that kill is still to be explained"
+    ending = ProcessExit(reason=reason, is_normal=False, peak_bytes=1)
+    assert kills.explain_exit(ending, PID) == ending
+    assert kills.explain_exit(KILLED, PID).reason == BY_THE_KERNEL, "that kill is still to be explained"
 
 
 def test__counter_is_gone_or_counts_nothing__is_no_error(counter: Path) -> None:
-    kills = MemoryKills(counter)
+    kills = OomKillDetector(counter)
     counter.write_text("nr_free_pages 1\n")
-    assert kills.explained(KILLED, PID) == KILLED
+    assert kills.explain_exit(KILLED, PID) == KILLED
     counter.unlink()
-    kills.look()
-    assert kills.explained(KILLED, PID) == KILLED
+    kills.refresh_kill_count()
+    assert kills.explain_exit(KILLED, PID) == KILLED
 
 
 def test__control_group_of_this_process_has_a_counter__others_do_not_count(
@@ -98,11 +98,11 @@ def test__control_group_of_this_process_has_a_counter__others_do_not_count(
 ) -> None:
     own = next((line[4:] for line in Path("/proc/self/cgroup").read_text().splitlines() if line[:4] == "0::/"), "")
     (counter.parent / own).mkdir(parents=True, exist_ok=True)
-    monkeypatch.setattr(memory_kills, "_GROUPS", counter.parent)
+    monkeypatch.setattr(memory_kills, "_CGROUP_ROOT", counter.parent)
     counted(counter.parent / own / "memory.events", 7)
-    kills = MemoryKills()
+    kills = OomKillDetector()
     counted(counter.parent / own / "memory.events", 8)
-    assert kills.explained(KILLED, PID).reason == BY_THE_KERNEL
+    assert kills.explain_exit(KILLED, PID).reason == BY_THE_KERNEL
 
 
 @pytest.fixture
@@ -118,16 +118,16 @@ def test__real_kill_by_the_kernel__has_the_size(group: Path, tmp_path: Path, is_
     # After the last command a shell has to do something, or it would become the program itself.
     shell = f"-c '{command}; exit $?'" if is_shell else f"-c 'exec {command}'"
     spec = AgentSpec(agent_type="Worker", executable="/bin/sh", arguments=shell)
-    kills = MemoryKills()
+    kills = OomKillDetector()
     member = processes.spawn(
-        launch_spec(spec, 1), member="m", port=None, environment=os.environ, log_path=tmp_path / "log"
+        build_launch_spec(spec, 1), member="m", port=None, environment=os.environ, log_path=tmp_path / "log"
     )
     try:
-        assert processes.wait(member, timeout_s=60)
+        assert processes.wait_for_exit(member, timeout_s=60)
     finally:
         processes.signal_group(member, signal.SIGKILL)
         ending = processes.reap(member)
-    reason = kills.explained(ending, member.process.pid).reason
+    reason = kills.explain_exit(ending, member.process.pid).reason
     assert reason.startswith("killed for memory"), (reason, (tmp_path / "log").read_text())
     assert reason.endswith(": a process that it had started; exited with code 137" if is_shell else "had none left")
     # This process may have had more, and then the member's size is not known. What a member had before it joined the

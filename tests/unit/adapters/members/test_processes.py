@@ -23,8 +23,8 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.members import launching, processes
-from quaestor_actors.adapters.members.processes import Ending, WatchedProcess
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
@@ -44,7 +44,7 @@ class Nursery:
         path.chmod(0o700)
         spec = AgentSpec(agent_type="Worker", executable=str(path), arguments=arguments, environment=(("OWN", "yes"),))
         watched = processes.spawn(
-            launch_spec(spec, 1), member=member, port=port, environment=dict(os.environ), log_path=self.log
+            build_launch_spec(spec, 1), member=member, port=port, environment=dict(os.environ), log_path=self.log
         )
         self.started.append(watched.process.pid)
         return watched
@@ -71,8 +71,8 @@ SHELL = AgentSpec(agent_type="Worker", executable="/bin/sh")
 SLEEP = AgentSpec(agent_type="Worker", executable="/bin/sleep", arguments="1000")
 
 
-def ending(watched: WatchedProcess) -> Ending:
-    assert processes.wait(watched, timeout_s=10)
+def ending(watched: WatchedProcess) -> ProcessExit:
+    assert processes.wait_for_exit(watched, timeout_s=10)
     return processes.reap(watched)
 
 
@@ -95,7 +95,7 @@ def belongings() -> Counter[str]:
 
 def output_of(spec: AgentSpec, folder: Path, **environment: str) -> list[str]:
     log = folder / "member.log"
-    watched = processes.spawn(launch_spec(spec, 1), member="m", port=None, environment=environment, log_path=log)
+    watched = processes.spawn(build_launch_spec(spec, 1), member="m", port=None, environment=environment, log_path=log)
     assert ended(watched) == "exited with code 0", log.read_text()
     return log.read_text().splitlines()
 
@@ -104,7 +104,9 @@ def fault_of(spec: AgentSpec, folder: Path) -> str:
     """Return the message of a start that fails, and check that it leaves nothing behind."""
     before = belongings()
     with pytest.raises(SpawnError) as caught:
-        processes.spawn(launch_spec(spec, 1), member="m", port=None, environment={}, log_path=folder / "member.log")
+        processes.spawn(
+            build_launch_spec(spec, 1), member="m", port=None, environment={}, log_path=folder / "member.log"
+        )
     # Files of earlier tests in this process may still be closing.
     wait_until(lambda: belongings() <= before, what="nothing to be left behind")
     return str(caught.value)
@@ -124,7 +126,7 @@ def test__spawn__variables_hold_the_members_own_address(tmp_path: Path) -> None:
     spec = replace(SHELL, arguments="""-c 'echo "$PORT $ADDRESS $FORMAT"'""", environment=own)
     log = tmp_path / "member.log"
     assert (
-        ended(processes.spawn(launch_spec(spec, 1), member="m", port=5161, environment={}, log_path=log))
+        ended(processes.spawn(build_launch_spec(spec, 1), member="m", port=5161, environment={}, log_path=log))
         == "exited with code 0"
     )
     assert log.read_text() == "5161 localhost:5161 ${Port} {level} {port}\n"
@@ -138,7 +140,7 @@ def test__every_member__is_named_in_its_traces(tmp_path: Path, how: dict[str, An
     spec = replace(SHELL, arguments=arguments, environment=own, **how)
     mark, log = f"{tmp_path}/shop/agents/Worker.json Worker/1 3 5161", tmp_path / "member.log"
     environment = {"OTEL_RESOURCE_ATTRIBUTES": "host.name=launcher"}
-    watched = processes.spawn(launch_spec(spec, 1), member=mark, port=5161, environment=environment, log_path=log)
+    watched = processes.spawn(build_launch_spec(spec, 1), member=mark, port=5161, environment=environment, log_path=log)
     assert ended(watched) == "exited with code 0"
     instance = r"service\.instance\.id=[-0-9a-f]{36}"
     member = r"quaestor\.member=Worker/1,quaestor\.incarnation=3"
@@ -149,9 +151,9 @@ def test__python_file_without_x_bit__is_run_by_this_python(tmp_path: Path) -> No
     script = tmp_path / "service.py"
     script.write_text("")
     spec = AgentSpec(agent_type="Worker", executable=str(script), arguments="a 'b c'")
-    assert launching.command_line(launch_spec(spec, 1), 1) == [sys.executable, str(script), "a", "b c"]
+    assert launching.build_command_line(build_launch_spec(spec, 1), 1) == [sys.executable, str(script), "a", "b c"]
     script.chmod(0o700)
-    assert launching.command_line(launch_spec(spec, 1), 1)[0] == str(script)
+    assert launching.build_command_line(build_launch_spec(spec, 1), 1)[0] == str(script)
 
 
 def test__file_that_nobody_may_execute__is_named_with_the_reason(tmp_path: Path) -> None:
@@ -159,7 +161,7 @@ def test__file_that_nobody_may_execute__is_named_with_the_reason(tmp_path: Path)
     plain.touch(mode=0o600)
     spec = AgentSpec(agent_type="Worker", executable=str(plain))
     with pytest.raises(SpawnError, match=r"^Permission denied: .*/plain;"):
-        processes.spawn(launch_spec(spec, 1), member="m", port=None, environment={}, log_path=tmp_path / "log")
+        processes.spawn(build_launch_spec(spec, 1), member="m", port=None, environment={}, log_path=tmp_path / "log")
 
 
 def test__end__makes_the_descriptor_readable(nursery: Nursery) -> None:
@@ -181,16 +183,18 @@ def test__end__makes_the_descriptor_readable(nursery: Nursery) -> None:
     ],
 )
 def test__ending__has_the_exit_code_or_the_signal(nursery: Nursery, script: str, reason: str, code: int) -> None:
-    assert replace(ending(nursery.spawn(script)), peak_bytes=None) == Ending(reason=reason, normal=code == 0, code=code)
+    assert replace(ending(nursery.spawn(script)), peak_bytes=None) == ProcessExit(
+        reason=reason, is_normal=code == 0, code=code
+    )
 
 
 def test__reap__ends_what_is_left_of_the_group(nursery: Nursery) -> None:
     watched = nursery.spawn("trap '' TERM; sleep 1000 & echo $!")
-    assert processes.wait(watched, timeout_s=10)
+    assert processes.wait_for_exit(watched, timeout_s=10)
     grandchild = int(wait_until(nursery.log.read_text, what="the grandchild's pid"))
     assert psutil.pid_exists(grandchild)
     processes.reap(watched)
-    wait_until(lambda: processes.start_ticks(grandchild) is None, what="the grandchild to end")
+    wait_until(lambda: processes.read_start_ticks(grandchild) is None, what="the grandchild to end")
 
 
 def test__watch__of_the_same_process_only(nursery: Nursery) -> None:
@@ -201,7 +205,7 @@ def test__watch__of_the_same_process_only(nursery: Nursery) -> None:
     other = ProcessId(pid=watched.process.pid, start_ticks=watched.process.start_ticks + 1)
     assert processes.watch(other) is None
     processes.signal_group(watched, signal.SIGKILL)
-    assert processes.wait(watched, timeout_s=10)
+    assert processes.wait_for_exit(watched, timeout_s=10)
     assert processes.watch(watched.process) is None, "a zombie is no live process"
     processes.reap(watched)
     assert processes.watch(watched.process) is None
@@ -209,7 +213,7 @@ def test__watch__of_the_same_process_only(nursery: Nursery) -> None:
 
 def test__signal__to_an_ended_group__does_nothing(nursery: Nursery) -> None:
     watched = nursery.spawn("exit 0")
-    assert processes.wait(watched, timeout_s=10)
+    assert processes.wait_for_exit(watched, timeout_s=10)
     processes.signal_group(watched, signal.SIGTERM)
     assert ended(watched) == "exited with code 0"
 
@@ -225,9 +229,9 @@ def test__find_tagged__finds_the_session_leader(nursery: Nursery) -> None:
 
 def test__find_tagged__of_an_ended_leader__does_not_take_its_child_for_it(nursery: Nursery) -> None:
     watched = nursery.spawn("sleep 1000 & echo $!", member="left Worker/1 3")
-    assert processes.wait(watched, timeout_s=10)
+    assert processes.wait_for_exit(watched, timeout_s=10)
     grandchild = int(nursery.log.read_text())
-    assert processes.start_ticks(grandchild) is not None
+    assert processes.read_start_ticks(grandchild) is not None
     assert not processes.find_tagged("left ")
     processes.reap(watched)
 
@@ -235,9 +239,9 @@ def test__find_tagged__of_an_ended_leader__does_not_take_its_child_for_it(nurser
 ADOPTED = """
 import json, pathlib, sys
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
-spec = launch_spec(AgentSpec(agent_type="Worker", executable="/bin/sh", arguments=sys.argv[1]), 1)
+spec = build_launch_spec(AgentSpec(agent_type="Worker", executable="/bin/sh", arguments=sys.argv[1]), 1)
 watched = processes.spawn(spec, member="m", port=None, environment={}, log_path=pathlib.Path(sys.argv[2]))
 print(json.dumps([watched.process.pid, watched.process.start_ticks]))
 """
@@ -251,12 +255,12 @@ def test__adopted_process__its_end_is_not_normal_and_its_group_is_ended(tmp_path
     adopted = processes.watch(ProcessId(pid=pid, start_ticks=ticks))
     assert adopted is not None
     grandchild = int(wait_until(lambda: log.exists() and log.read_text(), what="the grandchild's pid"))
-    assert processes.start_ticks(grandchild) is not None
+    assert processes.read_start_ticks(grandchild) is not None
     os.kill(pid, signal.SIGTERM)
-    assert ending(adopted) == Ending(
-        reason="ended; exit status unknown, as an earlier supervisor had started it", normal=False
+    assert ending(adopted) == ProcessExit(
+        reason="ended; exit status unknown, as an earlier supervisor had started it", is_normal=False
     )
-    wait_until(lambda: processes.start_ticks(grandchild) is None, what="the grandchild to end")
+    wait_until(lambda: processes.read_start_ticks(grandchild) is None, what="the grandchild to end")
 
 
 def test__rss__of_live_and_ended_processes(nursery: Nursery) -> None:
@@ -265,7 +269,7 @@ def test__rss__of_live_and_ended_processes(nursery: Nursery) -> None:
     # A program that has just been started has a page or two.
     wait_until(lambda: 100_000 < (processes.rss_bytes(pid) or 0) < 100_000_000, what="memory")
     processes.signal_group(watched, signal.SIGKILL)
-    assert processes.wait(watched, timeout_s=10)
+    assert processes.wait_for_exit(watched, timeout_s=10)
     assert processes.rss_bytes(pid) is None, "a zombie has no memory"
     processes.reap(watched)
     assert processes.rss_bytes(pid) is None
@@ -281,7 +285,7 @@ def test__signal_group__takes_any_signal(nursery: Nursery) -> None:
 def test__spawn__inherits_no_descriptor_of_ours(nursery: Nursery) -> None:
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)  # noqa: FBT003 - positional only
-    launching._prepare_once.cache_clear()
+    launching._prepare_process_for_spawning.cache_clear()
     nursery.spawn("exec sleep 1000")
     os.close(writer)
     assert select.select([reader], [], [], 10)[0], "nobody else has the other end"
@@ -441,13 +445,14 @@ def test__log_that_cannot_be_written__is_named(tmp_path: Path) -> None:
 BECOME_NOBODY = """
 import os, pathlib, sys
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
 os.setuid(int(sys.argv[1]))
 spec = AgentSpec(agent_type="Worker", executable="/bin/true", user="root")
 try:
-    processes.spawn(launch_spec(spec, 1), member="m", port=None, environment={}, log_path=pathlib.Path("/dev/null"))
+    launch = build_launch_spec(spec, 1)
+    processes.spawn(launch, member="m", port=None, environment={}, log_path=pathlib.Path("/dev/null"))
 except SpawnError as error:
     print(error)
 """

@@ -18,15 +18,15 @@ from testbed.command_line import quaestor
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine import proc_stat
-from quaestor_actors.adapters.machine.boot_clock import boot_id
+from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.adapters.members import fencing_watchdog, processes
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import StateFile
-from quaestor_actors.core.agent.state import Group
-from quaestor_actors.core.member.state import Member, MemberState
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member.state import MemberState, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.peers.etcd_process import running_etcd
+from quaestor_actors.peers.etcd_process import find_running_etcd
 from quaestor_actors.peers.own_etcd import OwnEtcd
 
 RECORD_OF_0_2_0 = {
@@ -42,7 +42,7 @@ RECORD_OF_0_2_0 = {
 
 
 def identify(pid: int) -> ProcessId:
-    return ProcessId(pid=pid, start_ticks=proc_stat.stat(pid)[1])
+    return ProcessId(pid=pid, start_ticks=proc_stat.read_state_and_start(pid)[1])
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def thread() -> Iterator[ProcessId]:
 
 def run_as(title: str) -> Iterator[ProcessId]:
     with subprocess.Popen([title, "600"], executable="sleep", start_new_session=True) as process:
-        wait_until(lambda: proc_stat.read(f"/proc/{process.pid}/cmdline"), what="its title")
+        wait_until(lambda: proc_stat.read_small_file(f"/proc/{process.pid}/cmdline"), what="its title")
         yield identify(process.pid)
         has_survived = process.poll() is None
         process.kill()
@@ -80,8 +80,8 @@ def stored(request, other_cluster: ProcessId, thread: ProcessId) -> tuple[Proces
     """Give what a file says of a process that has ended, and of its boot. Only one fact tells it from a live one."""
     return {
         "reboot": (other_cluster, "an earlier boot"),
-        "reused pid": (replace(other_cluster, start_ticks=other_cluster.start_ticks - 1), boot_id()),
-        "thread": (thread, boot_id()),
+        "reused pid": (replace(other_cluster, start_ticks=other_cluster.start_ticks - 1), read_boot_id()),
+        "thread": (thread, read_boot_id()),
     }[request.param]
 
 
@@ -107,33 +107,36 @@ def test__actor_system_of_0_2_0__is_known_by_its_title(
     tmp_path: Path, stranger: ProcessId, other_cluster: ProcessId
 ) -> None:
     check_no_cluster_runs(write_admin(tmp_path / "shop", stranger))
-    assert runtime_directory.running_admin(write_admin(tmp_path / "other", other_cluster)) == other_cluster
+    assert runtime_directory.find_running_admin(write_admin(tmp_path / "other", other_cluster)) == other_cluster
 
 
 def test__member__is_not_adopted_or_killed(tmp_path: Path, stored: tuple[ProcessId, str]) -> None:
-    path, member = tmp_path / "Cron.json", Member(member_id="Cron/1", state=MemberState.SERVING, process=stored[0])
-    StateFile(path).save(Group(members=MappingProxyType({"Cron/1": member})))
-    path.write_text(path.read_text().replace(boot_id(), stored[1]))
+    path, member = (
+        tmp_path / "Cron.json",
+        SupervisedMember(member_id="Cron/1", state=MemberState.SERVING, process=stored[0]),
+    )
+    StateFile(path).save(AgentState(members=MappingProxyType({"Cron/1": member})))
+    path.write_text(path.read_text().replace(read_boot_id(), stored[1]))
     assert not any(processes.watch(each.process) for each in StateFile(path).load().members.values())
-    assert not FloatingProcesses(tmp_path).end({"Cron"}, lambda _: True)
+    assert not FloatingProcesses(tmp_path).kill_members({"Cron"}, lambda _: True)
 
 
 def test__warden__another_one_starts(tmp_path: Path, stored: tuple[ProcessId, str]) -> None:
     (tmp_path / fencing_watchdog.LOCK_NAME).write_text(f"{stored[0].pid} {stored[0].start_ticks}\n")
-    started = fencing_watchdog.start(tmp_path)
+    started = fencing_watchdog.ensure_watchdog(tmp_path)
     assert started.process.pid != stored[0].pid
     processes.kill(started)
-    assert processes.wait(started, timeout_s=30)
+    assert processes.wait_for_exit(started, timeout_s=30)
     processes.reap(started)
 
 
 def test__launcher_and_etcd__count_only_while_they_hold_their_locks(
     tmp_path: Path, stored: tuple[ProcessId, str]
 ) -> None:
-    for name in (runtime_directory.LOCK_NAME, "etcd.lock"):
+    for name in (runtime_directory.LOCK_FILE_NAME, "etcd.lock"):
         (tmp_path / name).write_text(str(stored[0].pid))
-    assert runtime_directory.launcher_of(tmp_path) is None
-    assert running_etcd(str(tmp_path / "etcd")) is None
+    assert runtime_directory.find_launcher_pid(tmp_path) is None
+    assert find_running_etcd(str(tmp_path / "etcd")) is None
 
 
 def test__etcd_that_has_locked_its_file_but_not_written_it__the_daemon_goes_on(
@@ -142,12 +145,12 @@ def test__etcd_that_has_locked_its_file_but_not_written_it__the_daemon_goes_on(
     monkeypatch.chdir(tmp_path)
 
     async def take_over() -> str:
-        etcd = OwnEtcd(running_etcd("etcd"))
-        etcd.begin()
+        etcd = OwnEtcd(find_running_etcd("etcd"))
+        etcd.watch_adopted_process()
         etcd.restart()
         await asyncio.sleep(0)
         await etcd.stop()
-        return etcd.fault
+        return etcd.recent_error
 
     with Path("etcd.lock").open("w") as lock:
         print(thread.pid, file=lock, flush=True)

@@ -10,7 +10,7 @@ import pytest
 from testbed.processes import file_watches
 
 from quaestor_actors.adapters.output import changed_files
-from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChanges
+from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChangeDispatcher
 
 LONG_S = 30.0
 SHORT_S = 0.01
@@ -22,16 +22,16 @@ def test__each_reader__wakes_for_its_own_files(tmp_path: Path) -> None:
     other.touch()
 
     async def read() -> None:
-        changes = FileChanges()
+        changes = FileChangeDispatcher()
         first, second = ChangedFiles(changes, [one]), ChangedFiles(changes, [one, other])
         # Nobody has looked at them yet.
-        assert (await first.next(LONG_S), await second.next(LONG_S)) == ({one}, {one, other})
+        assert (await first.wait_for_changes(LONG_S), await second.wait_for_changes(LONG_S)) == ({one}, {one, other})
         for _ in range(3):
             other.write_text("x")
-            assert await second.next(LONG_S) == {other}
-        assert await first.next(SHORT_S) == set()
+            assert await second.wait_for_changes(LONG_S) == {other}
+        assert await first.wait_for_changes(SHORT_S) == set()
         one.write_text("x")
-        assert (await first.next(LONG_S), await second.next(LONG_S)) == ({one}, {one})
+        assert (await first.wait_for_changes(LONG_S), await second.wait_for_changes(LONG_S)) == ({one}, {one})
         first.close()
         second.close()
 
@@ -44,34 +44,34 @@ def test__file_that_appears__wakes_its_reader(tmp_path: Path) -> None:
     missing = tmp_path / "folder" / "missing"
 
     async def read() -> None:
-        files = ChangedFiles(FileChanges(), [missing, tmp_path])
-        await files.next(LONG_S)
+        files = ChangedFiles(FileChangeDispatcher(), [missing, tmp_path])
+        await files.wait_for_changes(LONG_S)
         missing.parent.mkdir()
-        assert await files.next(LONG_S) == {missing, tmp_path}
+        assert await files.wait_for_changes(LONG_S) == {missing, tmp_path}
         missing.touch()
-        assert await files.next(LONG_S) == {missing}
+        assert await files.wait_for_changes(LONG_S) == {missing}
         missing.rename(tmp_path / "moved")
-        assert missing in await files.next(LONG_S)
+        assert missing in await files.wait_for_changes(LONG_S)
         files.close()
 
     asyncio.run(read())
 
 
 def test__no_watch_left__files_are_looked_at_now_and_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    class NoWatch(changed_files.FileWatch):
+    class NoWatch(changed_files.OneShotFileWatch):
         def __init__(self) -> None:
             super().__init__()
             self.close()
 
-    monkeypatch.setattr(changed_files, "FileWatch", NoWatch)
-    monkeypatch.setattr(changed_files, "POLL_S", SHORT_S)
+    monkeypatch.setattr(changed_files, "OneShotFileWatch", NoWatch)
+    monkeypatch.setattr(changed_files, "POLL_INTERVAL_S", SHORT_S)
     path = tmp_path / "file"
     path.touch()
 
     async def read() -> None:
-        files = ChangedFiles(FileChanges(), [path])
+        files = ChangedFiles(FileChangeDispatcher(), [path])
         for _ in range(3):
-            assert await files.next() == {path}
+            assert await files.wait_for_changes() == {path}
         files.close()
 
     asyncio.run(read())

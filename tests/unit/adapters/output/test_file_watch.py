@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.output.file_watch import FileWatch
+from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 
 
 @pytest.fixture
-def watch() -> Iterator[FileWatch]:
-    made = FileWatch()
+def watch() -> Iterator[OneShotFileWatch]:
+    made = OneShotFileWatch()
     yield made
     made.close()
 
@@ -25,10 +25,10 @@ def append(log: Path, text: str) -> None:
         writer.write(text)
 
 
-def reported(watch: FileWatch) -> set[int]:
+def reported(watch: OneShotFileWatch) -> set[int]:
     """Return the watches that have ended, without waiting."""
     assert watch.fd is not None
-    return watch.changed()[0] if select.select([watch.fd], [], [], 0)[0] else set()
+    return watch.read_triggered_watches()[0] if select.select([watch.fd], [], [], 0)[0] else set()
 
 
 @pytest.mark.parametrize(
@@ -43,13 +43,13 @@ def reported(watch: FileWatch) -> set[int]:
     ids=["written", "truncated", "renamed", "removed", "replaced"],
 )
 def test__change_of_an_open_file__is_reported_once(
-    watch: FileWatch, tmp_path: Path, change: Callable[[Path], object]
+    watch: OneShotFileWatch, tmp_path: Path, change: Callable[[Path], object]
 ) -> None:
     log, quiet = tmp_path / "log", tmp_path / "quiet"
     for path in (log, quiet, tmp_path / "other"):
         path.write_text("a line\n")
     with log.open("a") as writer:
-        number, other = watch.add(log), watch.add(quiet)
+        number, other = watch.watch_file(log), watch.watch_file(quiet)
         assert None not in {number, other}
         assert reported(watch) == set()
         change(log)
@@ -59,5 +59,5 @@ def test__change_of_an_open_file__is_reported_once(
         assert reported(watch) == set()
 
 
-def test__missing_file__cannot_be_watched(watch: FileWatch, tmp_path: Path) -> None:
-    assert watch.add(tmp_path / "missing") is None
+def test__missing_file__cannot_be_watched(watch: OneShotFileWatch, tmp_path: Path) -> None:
+    assert watch.watch_file(tmp_path / "missing") is None

@@ -12,10 +12,10 @@ import pytest
 from support.appending_process import AppendingProcess
 
 from quaestor_actors.adapters.output import line_times, rotation, write_times
-from quaestor_actors.adapters.output.log_parts import WantedLines, lines_in_order
+from quaestor_actors.adapters.output.log_parts import LineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.output_file import OutputFile
-from quaestor_actors.adapters.output.rotation import numbered
-from quaestor_actors.adapters.output.write_times import times_path
+from quaestor_actors.adapters.output.rotation import build_rotated_path
+from quaestor_actors.adapters.output.write_times import build_index_path
 
 NOON = 1_700_000_000.0
 
@@ -48,7 +48,7 @@ class Story:
     def looks(self, *, max_bytes: int = 0) -> None:
         """Let the supervisor look, half a second later."""
         self.since_boot += 0.5
-        self.supervisor.look()
+        self.supervisor.check_file()
         self.supervisor.rotate(max_bytes=max_bytes, files=9)
 
     def follows(self, *lines: str) -> None:
@@ -69,7 +69,7 @@ class Story:
 
     def told(self, **wanted: object) -> list[tuple[float | None, str]]:
         """Return the wanted lines, each with the seconds since it was written."""
-        found = lines_in_order(self.log, WantedLines(has_times=True, **wanted))  # type: ignore[arg-type]  # the fields' types are mixed
+        found = read_lines_in_order(self.log, LineQuery(includes_times=True, **wanted))  # type: ignore[arg-type]  # the fields' types are mixed
         return [
             (None if at is None else round(self.now - at, 3), line.decode()) for at, lines in found for line in lines
         ]
@@ -98,7 +98,7 @@ def test__rotations__change_no_time(story: Story) -> None:
         story.says(line)
         story.looks(max_bytes=1)
     story.follows("d", "e")
-    assert numbered(story.log, 3).exists()
+    assert build_rotated_path(story.log, 3).exists()
     assert story.told() == [(6.5, "a"), (5.0, "b"), (3.5, "c"), (2.0, "d"), (0.5, "e")]
 
 
@@ -112,8 +112,8 @@ def test__rotation_of_a_log_far_beyond_its_limit__keeps_the_times_of_what_it_kee
 
 def test__emptied_by_copytruncate__times_go_with_the_copy(story: Story) -> None:
     story.follows("a", "b")
-    shutil.copy(story.log, numbered(story.log, 1))
-    os.utime(numbered(story.log, 1), (story.now, story.now))
+    shutil.copy(story.log, build_rotated_path(story.log, 1))
+    os.utime(build_rotated_path(story.log, 1), (story.now, story.now))
     os.truncate(story.log, 0)
     story.looks()
     story.follows("c")
@@ -133,11 +133,11 @@ def test__emptied_by_a_user__old_times_are_gone(story: Story) -> None:
 
 def test__renamed__times_go_with_the_content(story: Story) -> None:
     story.follows("a", "b")
-    story.log.rename(numbered(story.log, 1))
+    story.log.rename(build_rotated_path(story.log, 1))
     story.log.touch()
     story.since_boot += 1
     story.member.says("c")
-    os.utime(numbered(story.log, 1), (story.now, story.now))
+    os.utime(build_rotated_path(story.log, 1), (story.now, story.now))
     story.looks()
     story.follows("d")
     assert story.told() == [(5.0, "a"), (3.5, "b"), (2.0, "c"), (0.5, "d")]
@@ -150,7 +150,7 @@ def test__removed__new_lines_have_times(story: Story) -> None:
     for line in "bc":
         story.since_boot += 1
         story.member.says(line)
-        story.supervisor.look()
+        story.supervisor.check_file()
         os.utime(story.log, (story.now, story.now))
     assert story.told() == [(1.0, "b"), (0.0, "c")]
 
@@ -198,7 +198,7 @@ def test__member_that_ran_without_a_cluster__only_its_last_line_of_that_time_has
 
 def test__log_of_an_earlier_version__only_the_last_line_has_a_time(story: Story) -> None:
     story.follows("a", "b")
-    times_path(story.log).unlink()
+    build_index_path(story.log).unlink()
     assert story.told(is_watched=False) == [(None, "a"), (0.5, "b")]
     story.another_supervisor()
     story.follows("c")
@@ -208,14 +208,14 @@ def test__log_of_an_earlier_version__only_the_last_line_has_a_time(story: Story)
 
 def test__notes_are_removed__there_are_new_ones(story: Story) -> None:
     story.follows("a", "b")
-    times_path(story.log).unlink()
+    build_index_path(story.log).unlink()
     story.follows("c", "d", "e")
     assert story.told()[2:] == [(3.5, "c"), (2.0, "d"), (0.5, "e")]
 
 
 def test__notes_cannot_be_written__member_is_looked_after_and_later_lines_have_times(story: Story) -> None:
     story.follows("a")
-    notes = times_path(story.log)
+    notes = build_index_path(story.log)
     notes.unlink()
     notes.mkdir()
     story.follows("b", "c")
@@ -257,7 +257,7 @@ def test__member_starts_again__only_new_lines_have_new_times(story: Story) -> No
     story.says("c")
     # It ends before the first look.
     story.member.end()
-    story.supervisor.look()
+    story.supervisor.check_file()
     assert story.told() == [(3602.5, "a"), (0.0, "b"), (0.0, "c")]
 
 
@@ -299,21 +299,21 @@ def test__period__has_whole_lines_and_continues_in_rotated_files(story: Story) -
 def test__member_that_writes_a_letter_a_second__has_short_notes_that_are_exact_lately(story: Story) -> None:
     written: list[float] = []
 
-    def write(count: int, times: write_times.WriteTimes | None) -> None:
+    def write(count: int, times: write_times.WriteTimeRecorder | None) -> None:
         for _ in range(count):
             story.since_boot += 1
             log.write(b"\n")
             os.utime(story.log, (story.now, story.now))
             written.append(story.now)
             if times is not None:
-                times.note(story.log.stat())
+                times.record_write(story.log.stat())
 
     with story.log.open("ab", buffering=0) as log:
-        write(5000, write_times.WriteTimes(story.log))
+        write(5000, write_times.WriteTimeRecorder(story.log))
         # No cluster runs.
         write(1000, None)
-        write(15_000, write_times.WriteTimes(story.log))
-    assert times_path(story.log).stat().st_size < 17_000
+        write(15_000, write_times.WriteTimeRecorder(story.log))
+    assert build_index_path(story.log).stat().st_size < 17_000
     found = [at for at, _ in story.told()]
     assert found[-100:] == list(range(99, -1, -1))
     assert found[5000:5999] == [None] * 999

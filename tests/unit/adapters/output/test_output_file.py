@@ -9,7 +9,7 @@ import pytest
 from support.appending_process import AppendingProcess
 
 from quaestor_actors.adapters.output.member_output import OutputFollower
-from quaestor_actors.adapters.output.output_file import OutputFile, is_removed
+from quaestor_actors.adapters.output.output_file import OutputFile, writes_to_removed_file
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 
 
@@ -29,7 +29,7 @@ def member(log: Path) -> Iterator[AppendingProcess]:
 def output(log: Path, member: AppendingProcess) -> Iterator[OutputFile]:
     file = OutputFile(log, member.id)
     member.says("old")
-    assert file.look() is None
+    assert file.check_file() is None
     yield file
     file.close()
 
@@ -39,25 +39,25 @@ def test__removed__new_output_is_in_a_new_file_and_takes_no_space_elsewhere(
 ) -> None:
     log.unlink()
     member.says("new")
-    assert is_removed(log, member.id)
-    mishap = output.look()
+    assert writes_to_removed_file(log, member.id)
+    mishap = output.check_file()
     assert mishap is not None
-    assert (mishap.what, str(log) in mishap.reason) == ("log removed", True)
-    assert output.look() is None
+    assert (mishap.label, str(log) in mishap.reason) == ("log removed", True)
+    assert output.check_file() is None
     assert log.read_text() == "new\n"
     assert Path(f"/proc/{member.id.pid}/fd/1").stat().st_size == 0
     assert rotate(log, max_bytes=1, files=1)
     member.says("newer")
-    assert output.look() is None
+    assert output.check_file() is None
     assert log.read_text() == "newer\n"
 
 
 def test__removed__last_words_are_in_the_new_file(log: Path, member: AppendingProcess, output: OutputFile) -> None:
     log.unlink()
-    assert output.look() is not None
+    assert output.check_file() is not None
     member.says("I cannot go on")
     member.end()
-    assert output.look() is None
+    assert output.check_file() is None
     assert log.read_text() == "I cannot go on\n"
 
 
@@ -66,16 +66,16 @@ def test__removed_without_a_supervisor__latest_output_is_in_the_new_file(log: Pa
     member.says("new")
     log.unlink()
     successor = OutputFile(log, member.id)
-    assert successor.look() is not None
-    assert successor.look() is None
+    assert successor.check_file() is not None
+    assert successor.check_file() is None
     assert log.read_text().endswith("a\nnew\n")
     assert log.stat().st_size < 100_000
     successor.close()
     # The next supervisor has no new mishap to report.
     member.says("newer")
     another = OutputFile(log, member.id)
-    assert another.look() is None
-    assert another.look() is None
+    assert another.check_file() is None
+    assert another.check_file() is None
     assert log.read_text().endswith("a\nnew\nnewer\n")
     another.close()
 
@@ -90,12 +90,12 @@ def test__renamed__gets_its_name_back_and_its_content_stays(
     # As logrotate's `create` does.
     log.touch()
     member.says("meanwhile")
-    assert not is_removed(log, member.id)
-    mishap = output.look()
+    assert not writes_to_removed_file(log, member.id)
+    mishap = output.check_file()
     assert mishap is not None
-    assert (mishap.what, str(archive) in mishap.reason) == ("log renamed", True)
+    assert (mishap.label, str(archive) in mishap.reason) == ("log renamed", True)
     member.says("new")
-    assert output.look() is None
+    assert output.check_file() is None
     assert (archive.read_text(), log.read_text()) == ("old\nmeanwhile\n", "new\n")
     assert {each.name for each in log.parent.glob("[!.]*")} == {log.name, name.partition("/")[0]}
 
@@ -104,12 +104,12 @@ def test__renamed__follower_misses_and_repeats_nothing(log: Path, member: Append
     follower = OutputFollower(log)
     log.rename(log.with_name("Worker-1.log.1"))
     member.says("1")
-    seen = follower.added()
+    seen = follower.read_new_lines()
     member.says("2")
-    assert output.look() is not None
+    assert output.check_file() is not None
     member.says("3")
     for _ in range(3):
-        seen += follower.added()
+        seen += follower.read_new_lines()
     assert seen == [b"1", b"2", b"3"]
 
 
@@ -119,14 +119,14 @@ def write(log: Path, *numbers: int) -> None:
 
 
 def test__follower_that_is_slow__reads_in_parts_across_a_rotation(log: Path) -> None:
-    follower = OutputFollower(log, at_once=8)
+    follower = OutputFollower(log, max_read_bytes=8)
     write(log, *range(10, 20))
-    seen = follower.added()
+    seen = follower.read_new_lines()
     assert rotate(log, max_bytes=1, files=3)
     write(log, *range(20, 30))
     for _ in range(20):
-        seen += follower.added()
-        assert not follower.has_missed
+        seen += follower.read_new_lines()
+        assert not follower.has_missed_lines
     assert seen == [str(number).encode() for number in range(10, 30)]
 
 
@@ -134,7 +134,7 @@ def test__follower_that_is_slow__reads_in_parts_across_a_rotation(log: Path) -> 
 def test__follower_that_is_slow__gets_all_that_is_kept(log: Path, kept: int, numbers: range, gaps: int) -> None:
     write(log, 9)
     assert rotate(log, max_bytes=1, files=9)
-    follower = OutputFollower(log, at_once=8)
+    follower = OutputFollower(log, max_read_bytes=8)
     for number in range(10, 13):
         write(log, *[number] * 5)
         assert rotate(log, max_bytes=1, files=9)
@@ -143,8 +143,8 @@ def test__follower_that_is_slow__gets_all_that_is_kept(log: Path, kept: int, num
     write(log, *[13] * 5)
     seen = list[bytes]()
     for _ in range(30):
-        seen += follower.added()
-        gaps -= follower.has_missed
+        seen += follower.read_new_lines()
+        gaps -= follower.has_missed_lines
     assert (seen, gaps) == ([str(number).encode() for number in numbers for _ in range(5)], 0)
 
 
@@ -152,13 +152,13 @@ def test__new_file_cannot_be_written__raises_and_tries_again(
     log: Path, member: AppendingProcess, output: OutputFile
 ) -> None:
     log.unlink()
-    assert output.look() is not None
+    assert output.check_file() is not None
     log.mkdir()
     member.says("new")
     with pytest.raises(LogRotationError, match="Is a directory"):
-        output.look()
+        output.check_file()
     log.rmdir()
-    assert output.look() is None
+    assert output.check_file() is None
     assert log.read_text() == "new\n"
 
 
@@ -169,7 +169,7 @@ def test__another_file_of_the_member__is_not_touched(tmp_path: Path, log: Path) 
     for _ in range(2):
         file = OutputFile(log, member.id)
         member.says("mine")
-        assert file.look() is None
+        assert file.check_file() is None
         log.unlink(missing_ok=True)
     assert own.read_text() == "mine\nmine\n"
     member.end()
@@ -180,16 +180,16 @@ def test__folder_is_missing__output_waits_in_memory(tmp_path: Path) -> None:
     member = AppendingProcess(log)
     output = OutputFile(log, member.id)
     member.says("1")
-    mishap = output.look()
+    mishap = output.check_file()
     assert mishap is not None
-    assert mishap.what == "log in memory"
+    assert mishap.label == "log in memory"
     with pytest.raises(LogRotationError, match="No such file or directory"):
-        output.look()
-    assert output.held is not None
-    assert output.held.read_text() == "1\n"
+        output.check_file()
+    assert output.buffered_output_path is not None
+    assert output.buffered_output_path.read_text() == "1\n"
     log.parent.mkdir()
     member.says("2")
-    assert output.look() is None
-    assert (log.read_text(), output.held) == ("1\n2\n", None)
+    assert output.check_file() is None
+    assert (log.read_text(), output.buffered_output_path) == ("1\n2\n", None)
     output.close()
     member.end()

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.output.member_output import OutputFollower, last_lines
+from quaestor_actors.adapters.output.member_output import OutputFollower, read_last_lines
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.queries import records
@@ -38,7 +38,7 @@ def logs() -> Iterator[Path]:
 
 
 def lines(logs: Path) -> None:
-    last_lines(logs / "W-1.log", 1)
+    read_last_lines(logs / "W-1.log", 1)
 
 
 def new_lines(logs: Path) -> None:
@@ -46,12 +46,12 @@ def new_lines(logs: Path) -> None:
 
 
 def events(logs: Path) -> None:
-    ClusterEvents(logs).added()
+    ClusterEvents(logs).read_new_events()
 
 
 def latest(logs: Path) -> None:
     os.environ.update(QUAESTOR_LOG_DIR=str(logs.parent), QUAESTOR_RUNTIME_DIR=str(logs.parent / "run"))
-    records.log_directory_of(None)
+    records.find_log_directory(None)
 
 
 def message(look: Callable[[Path], None], logs: Path) -> str:

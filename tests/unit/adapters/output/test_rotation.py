@@ -201,10 +201,10 @@ def test__rotation_error__crosses_process_borders(log: Path) -> None:
 
 
 def test__size__of_a_missing_file__is_zero(log: Path) -> None:
-    assert rotation.size(log) == 0
+    assert rotation.read_file_size(log) == 0
     log.write_text("1234")
-    assert rotation.size(log) == 4
-    assert rotation.size(log / "below a file") == 0
+    assert rotation.read_file_size(log) == 4
+    assert rotation.read_file_size(log / "below a file") == 0
 
 
 def test__rotate__of_a_file_far_beyond_its_limit__keeps_no_more_than_the_limit_of_all(log: Path) -> None:

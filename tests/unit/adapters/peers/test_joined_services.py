@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.peers.group_metrics import ShownGroups
-from quaestor_actors.adapters.peers.joined_services import JoinedServices
+from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient
+from quaestor_actors.adapters.peers.joined_services import GroupServiceSubscription
 from quaestor_actors.core.location import ClientTls, Location
 
 GREETER = {
@@ -36,9 +36,9 @@ def door(tmp_path: Path) -> Iterator[socket.socket]:
 
 
 @pytest.fixture
-def daemon(door: socket.socket, tmp_path: Path) -> Iterator[tuple[socket.socket, JoinedServices]]:
+def daemon(door: socket.socket, tmp_path: Path) -> Iterator[tuple[socket.socket, GroupServiceSubscription]]:
     """Return both ends of a connection."""
-    services = JoinedServices(str(tmp_path), {"Greeter": TLS})
+    services = GroupServiceSubscription(str(tmp_path), {"Greeter": TLS})
     connected, _ = door.accept()
     with connected:
         assert connected.recv(100) == b'{"services":{}}\n'
@@ -46,7 +46,9 @@ def daemon(door: socket.socket, tmp_path: Path) -> Iterator[tuple[socket.socket,
     services.close()
 
 
-def test__list__arrives_in_parts_and_the_newest_one_counts(daemon: tuple[socket.socket, JoinedServices]) -> None:
+def test__list__arrives_in_parts_and_the_newest_one_counts(
+    daemon: tuple[socket.socket, GroupServiceSubscription],
+) -> None:
     connected, services = daemon
     first, second = json.dumps({"services": []}), json.dumps({"services": [GREETER]})
     connected.sendall(f"{first}\n{second}".encode())
@@ -61,7 +63,7 @@ def test__list__arrives_in_parts_and_the_newest_one_counts(daemon: tuple[socket.
     assert services.read() is None
 
 
-def test__daemon_that_ends__is_noticed(daemon: tuple[socket.socket, JoinedServices]) -> None:
+def test__daemon_that_ends__is_noticed(daemon: tuple[socket.socket, GroupServiceSubscription]) -> None:
     connected, services = daemon
     connected.close()
     with pytest.raises(ConnectionError, match="the peers daemon has ended"):
@@ -69,7 +71,7 @@ def test__daemon_that_ends__is_noticed(daemon: tuple[socket.socket, JoinedServic
 
 
 @pytest.mark.parametrize("line", [b'{"services": [{"service": "Greeter"}]}', b"{", b"[]"])
-def test__unknown_list__is_refused(daemon: tuple[socket.socket, JoinedServices], line: bytes) -> None:
+def test__unknown_list__is_refused(daemon: tuple[socket.socket, GroupServiceSubscription], line: bytes) -> None:
     connected, services = daemon
     connected.sendall(line + b"\n")
     with pytest.raises(ValueError):  # noqa: PT011 - the text of some comes from the JSON reader
@@ -79,7 +81,7 @@ def test__unknown_list__is_refused(daemon: tuple[socket.socket, JoinedServices],
 @pytest.mark.parametrize("answer", [b"", b'{"shown"', b'{"refused": {"kind": "input", "reason": "another user"}}\n'])
 def test__metrics__without_a_usable_answer__have_no_groups(door: socket.socket, tmp_path: Path, answer: bytes) -> None:
     async def page() -> str:
-        asked = asyncio.create_task(ShownGroups(str(tmp_path)).page())
+        asked = asyncio.create_task(GroupMetricsClient(str(tmp_path)).fetch_metrics())
         door.settimeout(0.0)
         connected, _ = await asyncio.get_running_loop().sock_accept(door)
         with connected:
@@ -91,8 +93,8 @@ def test__metrics__without_a_usable_answer__have_no_groups(door: socket.socket, 
 
 def test__metrics__of_a_daemon_that_hangs__do_not_wait_again(door: socket.socket, tmp_path: Path) -> None:
     async def pages() -> list[str]:
-        groups = ShownGroups(str(tmp_path))
-        return [await groups.page() for _ in range(3)]
+        groups = GroupMetricsClient(str(tmp_path))
+        return [await groups.fetch_metrics() for _ in range(3)]
 
     assert asyncio.run(pages()) == ["", "", ""]
     # There was only one question.

@@ -14,23 +14,23 @@ from testbed.command_line import quaestor
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
 from quaestor_actors.core.backup.contents import Backup, JobName
 from quaestor_actors.core.backup.file_format import UnusableBackupError, parse_backup
-from quaestor_actors.core.job.record import Record, Run
+from quaestor_actors.core.job.record import JobHistory, JobRun
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.errors import ConflictError, OperationError
 
 SAMPLE = (Path(__file__).parent / "golden" / "format-1.backup").read_bytes()
 """Never write this file again: later versions must read it."""
-RUN = Run(number=7, outcome="succeeded", at=1798000000.0, duration_s=1.5, exit_code=0)
+RUN = JobRun(number=7, outcome="succeeded", at=1798000000.0, duration_s=1.5, exit_code=0)
 BACKUP = Backup(
     taken_at=1798000100.0,
     cluster="shop",
-    highest=402,
+    highest_revision=402,
     groups=frozenset({"shop", "a/b"}),
     values={ValueName("shop", "", "last"): "Monday\n", ValueName("shop", "stock", "größe/s"): "[5]"},
-    jobs={JobName("Bills", "a1"): Record(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})},
+    jobs={JobName("Bills", "a1"): JobHistory(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})},
     steps={"Migrate": '{"version":1,"runs":[]}'},
 )
-NIGHTLY = replace(BACKUP, source="3fa2")
+NIGHTLY = replace(BACKUP, source_id="3fa2")
 
 
 def test__sample_of_format_1__is_read():
@@ -73,8 +73,8 @@ def test__restore__unusable_file__says_why(tmp_path: Path, make, what: str):
 def test__write__through_a_link__replaces_its_target_by_a_private_file(tmp_path: Path):
     write_backup(tmp_path / "file", NIGHTLY, is_forced=False)
     (tmp_path / "link").symlink_to("file")
-    write_backup(tmp_path / "link", replace(NIGHTLY, highest=403), is_forced=False)
-    assert (read_backup(tmp_path / "file").highest, (tmp_path / "file").stat().st_mode & 0o777) == (403, 0o600)
+    write_backup(tmp_path / "link", replace(NIGHTLY, highest_revision=403), is_forced=False)
+    assert (read_backup(tmp_path / "file").highest_revision, (tmp_path / "file").stat().st_mode & 0o777) == (403, 0o600)
     assert sorted(each.name for each in tmp_path.iterdir()) == ["file", "link"]
 
 

@@ -26,22 +26,22 @@ from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.adapters.alerts import program as alert_program
 from quaestor_actors.adapters.connections import tcp
 from quaestor_actors.adapters.health import plain_probes
-from quaestor_actors.adapters.machine.file_watch import FileWatch, signature_of
+from quaestor_actors.adapters.machine.file_watch import FileChangeDetector, read_file_signature
 from quaestor_actors.adapters.members import launching, processes
-from quaestor_actors.adapters.members.start_needs import lacking
-from quaestor_actors.adapters.output.member_output import last_lines, last_words
+from quaestor_actors.adapters.members.start_prerequisites import describe_missing_prerequisite
+from quaestor_actors.adapters.output.member_output import read_last_lines, read_log_excerpt
 from quaestor_actors.adapters.output.output_file import move_output
-from quaestor_actors.adapters.output.own_output import without_blocking
+from quaestor_actors.adapters.output.own_output import wrap_nonblocking
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
-from quaestor_actors.adapters.output.write_times import WriteTimes
+from quaestor_actors.adapters.output.write_times import WriteTimeRecorder
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.adapters.records.event_log import ClusterEvents
-from quaestor_actors.adapters.records.history import History
+from quaestor_actors.adapters.records.history import HistoryStore
 from quaestor_actors.adapters.records.job_file import JobFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.agent.launch import launch_spec
-from quaestor_actors.core.changes.history import Result
-from quaestor_actors.core.changes.plan import lacks_nothing_new
+from quaestor_actors.core.agent.launch import build_launch_spec
+from quaestor_actors.core.changes.history import ConfigurationOutcome
+from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
@@ -50,16 +50,16 @@ from quaestor_actors.errors import ConfigError, SpawnError
 from quaestor_actors.operations.queries import disks
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import UNCHECKED, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
 
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch):
     monkeypatch.setattr(bounded, "is_on_root_disk", lambda _: False)
-    bounded.set_patience(0.2)
+    bounded.set_max_timeout(0.2)
     yield
     # Its timeouts would make the next tests impatient.
-    bounded._begin_anew()
+    bounded._reset_after_fork()
 
 
 @contextmanager
@@ -82,7 +82,7 @@ def unresponsive(*subjects):
     back = threading.Event()
     for subject in subjects:
         with pytest.raises(UnresponsiveError):
-            bounded.read(subject, back.wait)
+            bounded.read_with_timeout(subject, back.wait)
     try:
         yield
     finally:
@@ -91,7 +91,7 @@ def unresponsive(*subjects):
 
 
 def spawn(spec: AgentSpec, log: Path):
-    return processes.spawn(launch_spec(spec, 1), member="test Web/1 1 0", port=None, environment={}, log_path=log)
+    return processes.spawn(build_launch_spec(spec, 1), member="test Web/1 1 0", port=None, environment={}, log_path=log)
 
 
 def test__log_that_is_a_pipe__fails_the_start_by_name_and_blocks_no_reader(tmp_path, monkeypatch):
@@ -100,7 +100,11 @@ def test__log_that_is_a_pipe__fails_the_start_by_name_and_blocks_no_reader(tmp_p
     os.mkfifo(tmp_path / "Web.events")
     with pytest.raises(SpawnError, match=f"{log}; .* nor a pipe without a reader"):
         spawn(AgentSpec(agent_type="Web", executable="/bin/true"), log)
-    assert (last_words(log, since=0), last_lines(log, 5), ClusterEvents(tmp_path).added()) == ("", [], [])
+    assert (read_log_excerpt(log, since=0), read_last_lines(log, 5), ClusterEvents(tmp_path).read_new_events()) == (
+        "",
+        [],
+        [],
+    )
     assert not bounded.has_late_calls()
 
 
@@ -109,16 +113,19 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
     for name in (".Web-1.log.times", "Web-1.log.new", "Job.runs", "alerts.json", "1.json", "Web-2.log"):
         os.mkfifo(tmp_path / name)
     (log := tmp_path / "Web-1.log").write_text("output\n")
-    WriteTimes(log).note(log.stat())
+    WriteTimeRecorder(log).record_write(log.stat())
     with pytest.raises(LogRotationError):
         rotate(log, max_bytes=1, files=1)
     with log.open() as removed, pytest.raises(OSError, match="No such device"):
         move_output(removed.fileno(), tmp_path / "Web-2.log")
-    assert (JobFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs, alert_file.load(tmp_path).letters) == (
+    assert (
+        JobFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs,
+        alert_file.load_alerts(tmp_path).pending_notifications,
+    ) == (
         (),
         {},
     )
-    assert History(tmp_path).read().entries == ()
+    assert HistoryStore(tmp_path).read().entries == ()
     assert not bounded.has_late_calls()
 
 
@@ -131,9 +138,9 @@ def test__program_that_cannot_be_opened__is_named_and_does_not_start_later(tmp_p
         before = set(psutil.Process().children())
         with pytest.raises(SpawnError, match=f"^{program} does not answer$"):
             spawn(spec, tmp_path / "log")
-        assert lacking(spec) == f"{program} does not answer"
+        assert describe_missing_prerequisite(spec) == f"{program} does not answer"
         wait_until(lambda: set(psutil.Process().children()) <= before, timeout_s=30, what="the process to end")
-    wait_until(lambda: not lacking(spec))
+    wait_until(lambda: not describe_missing_prerequisite(spec))
     assert not (tmp_path / "started").exists()
 
 
@@ -143,16 +150,16 @@ def test__name_service_that_does_not_answer__is_named(monkeypatch):
         socket, "getaddrinfo", lambda _, *more, **keys: back.wait() and resolve("127.0.0.1", *more, **keys)
     )
     spec = AgentSpec(agent_type="Web", executable="/bin/true", host_name="web.example")
-    assert lacking(spec) == "the name service for web.example does not answer"
+    assert describe_missing_prerequisite(spec) == "the name service for web.example does not answer"
     back.set()
-    wait_until(lambda: not lacking(spec))
+    wait_until(lambda: not describe_missing_prerequisite(spec))
 
 
 def test__events_whose_write_is_late__arrive_once_and_in_order(tmp_path):
     (path := tmp_path / "Web.events").touch()
     clock = iter(range(0, 10**9, 10))
     outside = SimpleNamespace(clock=lambda: next(clock), wall_clock=time.time)
-    ring = EventRing(SimpleNamespace(outside=outside, wake_at=lambda *_: None, log=logging.getLogger("test")), path)
+    ring = EventRing(SimpleNamespace(env=outside, wake_at=lambda *_: None, log=logging.getLogger("test")), path)
     events = [
         Event(at=n, kind=EventKind.MEMBER, subject="Web/1", before=None, after=str(n), reason="") for n in range(3)
     ]
@@ -161,25 +168,25 @@ def test__events_whose_write_is_late__arrive_once_and_in_order(tmp_path):
         ring.write(events[1:2])
     wait_until(lambda: not bounded.has_late_calls())
     ring.write(events[2:])
-    assert [each.after for each in ClusterEvents(tmp_path).added()] == ["0", "1", "2"]
+    assert [each.after for each in ClusterEvents(tmp_path).read_new_events()] == ["0", "1", "2"]
 
 
-def add(history: History, digest: str):
-    return history.add(Configuration(files={}, folder="/srv", links={}, digest=digest), by="anna", how="apply")
+def add(history: HistoryStore, digest: str):
+    return history.add_entry(Configuration(files={}, folder="/srv", links={}, digest=digest), by="anna", how="apply")
 
 
 def test__history__keeps_entries_until_its_directory_answers_and_overwrites_none(tmp_path):
-    history = History(tmp_path)
-    history.judge(add(history, "first"), Result.GOOD)
+    history = HistoryStore(tmp_path)
+    history.record_result(add(history, "first"), ConfigurationOutcome.GOOD)
     with unresponsive(tmp_path):
         second = add(history, "second")
-        launched_meanwhile = History(tmp_path)
+        launched_meanwhile = HistoryStore(tmp_path)
         assert add(launched_meanwhile, "unaware").number == 1
-        assert history.fault == f"{tmp_path} does not answer"
-    history.write_rest()
-    launched_meanwhile.write_rest()
-    assert (second.number, second.former, history.fault) == (2, 1, "")
-    assert [each.configuration.digest for each in History(tmp_path).read().entries] == ["first", "second"]
+        assert history.write_error == f"{tmp_path} does not answer"
+    history.write_pending_entries()
+    launched_meanwhile.write_pending_entries()
+    assert (second.number, second.former, history.write_error) == (2, 1, "")
+    assert [each.configuration.digest for each in HistoryStore(tmp_path).read().entries] == ["first", "second"]
 
 
 def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_change(tmp_path):
@@ -187,14 +194,14 @@ def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_chan
     own, shared = tmp_path / "own.yml", tmp_path / "share" / "tls.pem"
     for file in (own, shared):
         file.write_text("1")
-    watch, signature = FileWatch([own]), signature_of(shared)
-    watch.follow([str(shared)], read_at_ns=time.time_ns() + 10**9)
+    watch, signature = FileChangeDetector([own]), read_file_signature(shared)
+    watch.watch_patterns([str(shared)], read_at_ns=time.time_ns() + 10**9)
     watch.forget_changes()
     with unresponsive("the configuration", shared.parent):
         shared.unlink()
-        assert signature_of(shared) == signature
+        assert read_file_signature(shared) == signature
         with pytest.raises(UnresponsiveError, match=str(shared)):
-            load_secret(shared, UNCHECKED)
+            load_secret(shared, UNCHECKED_RULES)
         assert not any(watch.has_changed() for _ in range(3))
         own.write_text("22")
         assert any(watch.has_changed() for _ in range(3))
@@ -206,15 +213,15 @@ def test__own_output_to_a_pipe_that_nobody_reads__waits_in_memory():
     size = fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 4096)
     lines = [f"{number:099}\n" for number in range(size // 25)]
     with open(reading) as reader, open(writing, "w") as stream:  # noqa: PTH123 - descriptors
-        output = without_blocking(stream)
+        output = wrap_nonblocking(stream)
         for line in lines:
             output.write(line)
         assert [reader.readline() for _ in lines] == lines
 
 
 def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp_path, monkeypatch):
-    monkeypatch.setattr(plain_probes, "CHECKS_AT_ONCE", 1)
-    monkeypatch.setattr(plain_probes, "LONGEST_TURN_S", 0.05)
+    monkeypatch.setattr(plain_probes, "MAX_CONCURRENT_CHECKS", 1)
+    monkeypatch.setattr(plain_probes, "MAX_SLOT_HOLD_S", 0.05)
     (program := tmp_path / "check").write_text("#!/bin/sh\n")
     program.chmod(0o700)
     with closing(Probing()) as probing, leased(program):
@@ -231,7 +238,7 @@ def test__new_probes_of_a_command_that_cannot_be_opened__start_no_further_proces
 
     def check(timeout_s):
         probe = plain_probes.CommandProbe(str(script), host_name="", port=None, environment={}, working_directory=None)
-        return asyncio.run(probe.succeeds(timeout_s=timeout_s))
+        return asyncio.run(probe.run_check(timeout_s=timeout_s))
 
     with leased(script):
         before = len(psutil.Process().children())
@@ -249,20 +256,20 @@ def test__start_below_a_path_that_does_not_answer__makes_no_process(tmp_path):
 
 def test__shell__inherits_no_directory_on_another_disk_that_it_does_not_need(monkeypatch):
     monkeypatch.setattr(launching, "is_on_root_disk", lambda path: path == "/srv")
-    assert launching.for_directory({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
-    assert launching.for_directory({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
+    assert launching.remove_risky_pwd_variables({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
+    assert launching.remove_risky_pwd_variables({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
 
 
 def test__unwritten_history__reaches_the_next_launcher(tmp_path):
     (runtime := tmp_path / "run").mkdir()
-    history = History(folder := tmp_path / "history", runtime=runtime)
+    history = HistoryStore(folder := tmp_path / "history", runtime=runtime)
     add(history, "first")
     with unresponsive(folder):
-        history.judge(add(history, "second"), Result.GOOD)
-    successor = History(folder, runtime=runtime)
+        history.record_result(add(history, "second"), ConfigurationOutcome.GOOD)
+    successor = HistoryStore(folder, runtime=runtime)
     assert successor.read().in_force.configuration.digest == "second"
-    successor.write_rest()
-    assert History(folder).read().last_good.number == 2
+    successor.write_pending_entries()
+    assert HistoryStore(folder).read().last_good.number == 2
     assert not list(runtime.iterdir())
 
 
@@ -274,16 +281,16 @@ def test__name_that_was_found__is_used_while_the_name_service_does_not_answer(mo
         raise socket.gaierror(socket.EAI_AGAIN if len(lookups) == 1 else socket.EAI_NONAME, "no answer")
 
     def find():
-        return asyncio.run(tcp.addresses_behind("known.example"))
+        return asyncio.run(tcp.resolve_host_name("known.example"))
 
     monkeypatch.setattr(socket, "getaddrinfo", lambda _, *more, **keys: resolve("127.0.0.1", *more, **keys))
     found = find()
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     assert find() == find() == found == [(socket.AF_INET, "127.0.0.1")]
     back.set()
-    tcp._names["known.example"]._lookup.result(timeout=20)
+    tcp._caches_by_host_name["known.example"]._lookup.result(timeout=20)
     assert lookups == [True]
-    monkeypatch.setattr(tcp, "_LOOKUP_S", 20)
+    monkeypatch.setattr(tcp, "_LOOKUP_WAIT_S", 20)
     with pytest.raises(socket.gaierror):
         find()
 
@@ -310,7 +317,7 @@ def test__tokens_and_many_directories_that_do_not_answer__prevent_no_change(tmp_
     running = load_cluster(tmp_path, environ={}).spec
     with unresponsive(share), pytest.raises(ConfigError, match="tokens does not answer") as raised:
         load_cluster(tmp_path, environ={})
-    assert lacks_nothing_new(running, raised.value.spec)
+    assert has_no_new_missing_prerequisite(running, raised.value.spec)
 
 
 def test__alert_program__leaves_a_current_directory_that_does_not_answer(tmp_path, monkeypatch):
@@ -319,15 +326,15 @@ def test__alert_program__leaves_a_current_directory_that_does_not_answer(tmp_pat
 
     monkeypatch.chdir(tmp_path)
     assert alert_program._choose_directory() is None
-    monkeypatch.setattr(alert_program.remote_disks, "require_answer", fail)
+    monkeypatch.setattr(alert_program.remote_disks, "require_responsive_disk", fail)
     assert alert_program._choose_directory() == "/"
 
 
 def test__command__does_not_write_to_logs_on_another_disk_but_shows_the_launchers_error(tmp_path, monkeypatch):
     (tmp_path / runtime_directory.LOGS_ERROR_NAME).write_text("nothing can be written")
     tried = []
-    monkeypatch.setattr(runtime_directory, "logs_of", lambda *_: tmp_path / "logs")
-    monkeypatch.setattr(runtime_directory, "launcher_of", lambda _: 1)
+    monkeypatch.setattr(runtime_directory, "find_log_directory", lambda *_: tmp_path / "logs")
+    monkeypatch.setattr(runtime_directory, "find_launcher_pid", lambda _: 1)
     monkeypatch.setattr(disks, "is_on_root_disk", lambda _: False)
-    monkeypatch.setattr(disks, "faults_of", lambda directories: tried.extend(directories) or [])
+    monkeypatch.setattr(disks, "list_write_errors", lambda directories: tried.extend(directories) or [])
     assert (disks.find_disk_errors(tmp_path), tried) == (["nothing can be written"], [tmp_path])

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from testbed.command_line import quaestor
 
-from quaestor_actors.adapters.records.event_log import ClusterEvents, EventLog, chosen
+from quaestor_actors.adapters.records.event_log import ClusterEvents, EventLog, filter_events
 from quaestor_actors.core.event import Event, EventKind
 
 COUNTS = {"": 50, "--since 1h": 60, "--since 1h --lines 7": 7, "--lines 0": 0}
@@ -27,28 +27,28 @@ def test__rings__are_merged_by_time_including_later_ones(tmp_path: Path) -> None
     source = ClusterEvents(tmp_path)
     EventLog(tmp_path / "W.events").append([event(1, "W/1"), event(3, "W/2")])
     EventLog(tmp_path / "cluster.events").append([event(2, "agent/W")])
-    assert [one.at for one in source.added()] == [1, 2, 3]
+    assert [one.at for one in source.read_new_events()] == [1, 2, 3]
     EventLog(tmp_path / "V.events").append([event(5, "V/1")])
     EventLog(tmp_path / "W.events").append([event(4, "W/1")])
-    assert [one.subject for one in source.added()] == ["W/1", "V/1"]
-    assert source.added() == []
+    assert [one.subject for one in source.read_new_events()] == ["W/1", "V/1"]
+    assert source.read_new_events() == []
 
 
 def test__end_of_a_period__is_followed_by_nothing(tmp_path: Path) -> None:
     EventLog(tmp_path / "W.events").append([event(at, "W/1") for at in range(9)])
-    assert [one.at for one in ClusterEvents(tmp_path).added(until=5.0, count=2)] == [4, 5]
+    assert [one.at for one in ClusterEvents(tmp_path).read_new_events(until=5.0, count=2)] == [4, 5]
 
 
 def test__selectors__also_match_events_of_an_agents_actors_and_locations() -> None:
     subjects = ["W", "W/1", "W/10", "agent/W", "agent/W/prober", "W at localhost:1", "WW/1", "cluster"]
     events = [event(at, subject) for at, subject in enumerate(subjects)]
-    assert [one.subject for one in chosen(events, ["W/1"])] == ["W/1"]
+    assert [one.subject for one in filter_events(events, ["W/1"])] == ["W/1"]
     for selector in ("W", "W/*"):
-        assert [one.subject for one in chosen(events, [selector])] == subjects[:6]
-    assert chosen(events, []) == events
-    assert [one.at for one in chosen(events, [], since=3.0, count=2)] == [6, 7]
-    assert chosen(events, [], count=0) == []
-    assert [one.at for one in chosen(events, [], since=3.0, until=5.0)] == [3, 4, 5]
+        assert [one.subject for one in filter_events(events, [selector])] == subjects[:6]
+    assert filter_events(events, []) == events
+    assert [one.at for one in filter_events(events, [], since=3.0, count=2)] == [6, 7]
+    assert filter_events(events, [], count=0) == []
+    assert [one.at for one in filter_events(events, [], since=3.0, until=5.0)] == [3, 4, 5]
 
 
 @pytest.fixture

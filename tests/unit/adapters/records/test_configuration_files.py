@@ -21,7 +21,7 @@ def test__file_behind_a_link__is_replaced_with_its_mode__and_the_link_stays(tmp_
     file.write_bytes(b"old")
     file.chmod(0o640)
     link.symlink_to("release/shop.yml")
-    configuration_files.write({link: b"new", other: b"added"})
+    configuration_files.write_configuration_files({link: b"new", other: b"added"})
     assert link.is_symlink()
     assert (file.read_bytes(), other.read_bytes()) == (b"new", b"added")
     assert {each.stat().st_mode & 0o777 for each in (file, other)} == {0o640}
@@ -33,7 +33,7 @@ def test__file_with_the_same_content__is_not_touched(tmp_path: Path) -> None:
     file = tmp_path / "cluster.yml"
     file.write_bytes(b"same")
     before = file.stat()
-    configuration_files.write({file: b"same"})
+    configuration_files.write_configuration_files({file: b"same"})
     assert file.stat() == before
 
 
@@ -41,6 +41,6 @@ def test__one_file_cannot_be_written__no_file_changes(tmp_path: Path) -> None:
     file, other = tmp_path / "cluster.yml", tmp_path / "cluster.yml" / "balancer.yml"
     file.write_bytes(b"old")
     with pytest.raises(OperationError, match=r"balancer\.yml cannot be written: File exists"):
-        configuration_files.write({file: b"new", other: b"added"})
+        configuration_files.write_configuration_files({file: b"new", other: b"added"})
     assert file.read_bytes() == b"old"
     assert names_in(tmp_path) == ["cluster.yml"]

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from testbed.event_rings import added_events, events_in
 
-from quaestor_actors.adapters.records.event_log import EventFollower, EventLog, latest, older_of
+from quaestor_actors.adapters.records.event_log import EventFollower, EventLog, build_older_path, read_latest_events
 from quaestor_actors.core.event import Event, EventKind, to_document
 
 EVENT = Event(at=1.0, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
@@ -58,7 +58,7 @@ def test__full_ring__drops_only_the_oldest_events(path: Path) -> None:
     for event in numbered(1, 8):
         log.append([event])
     assert events_in(path) == numbered(4, 8)
-    assert path.stat().st_size + older_of(path).stat().st_size <= 6 * LINE_BYTES
+    assert path.stat().st_size + build_older_path(path).stat().st_size <= 6 * LINE_BYTES
 
 
 def test__damaged_lines__are_skipped(path: Path) -> None:
@@ -142,9 +142,9 @@ def test__clock_was_wrong_when_a_file_was_written__its_events_still_count(
         wrong.setattr(time, "time", lambda: right() - 3600.0)
         EventLog(path).append([replace(EVENT, at=now - 3600.0)])
     os.utime(path, (now - 3600.0, now - 3600.0))
-    found, _ = latest(path.parent, at_most=10_000, since=now - 60.0)
+    found, _ = read_latest_events(path.parent, max_bytes=10_000, since=now - 60.0)
     assert [round(event.at - now) for event in found] == [0]
-    assert latest(path.parent, at_most=10_000, since=now + 60.0)[0] == []
+    assert read_latest_events(path.parent, max_bytes=10_000, since=now + 60.0)[0] == []
 
 
 def test__event_of_another_boot_or_of_an_older_version__keeps_its_written_time(path: Path) -> None:

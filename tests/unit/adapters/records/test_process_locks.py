@@ -9,14 +9,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from quaestor_actors.adapters.records import cluster_marks
-from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
+from quaestor_actors.adapters.records import process_locks
+from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 
 MARKED = """
 import sys
 from pathlib import Path
-from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
-mark = ProcessMark(Role.LAUNCHER, Path(sys.argv[1]))
+from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
+mark = ProcessLock(ProcessRole.LAUNCHER, Path(sys.argv[1]))
 """
 READER = (
     MARKED
@@ -50,28 +50,28 @@ def launcher(script: str, directory: Path) -> Iterator[int]:
 
 def test__marked_process__is_found_by_role_and_folder_until_it_ends(tmp_path: Path) -> None:
     with launcher(MARKED, tmp_path / "a b") as pid:
-        found = cluster_marks.find(Role.LAUNCHER, tmp_path / "a b")
+        found = process_locks.find_lock_holder(ProcessRole.LAUNCHER, tmp_path / "a b")
         assert found is not None
         assert found.pid == pid
-        assert cluster_marks.find(Role.ACTOR_SYSTEM, tmp_path / "a b") is None
-        assert cluster_marks.find(Role.LAUNCHER, tmp_path) is None
-        assert cluster_marks.unmarked_launchers(tmp_path) == {}
-    assert cluster_marks.find(Role.LAUNCHER, tmp_path / "a b") is None
+        assert process_locks.find_lock_holder(ProcessRole.ACTOR_SYSTEM, tmp_path / "a b") is None
+        assert process_locks.find_lock_holder(ProcessRole.LAUNCHER, tmp_path) is None
+        assert process_locks.find_launchers_without_lock(tmp_path) == {}
+    assert process_locks.find_lock_holder(ProcessRole.LAUNCHER, tmp_path / "a b") is None
 
 
 def test__mark_that_another_launcher_is_reading__still_belongs_to_its_own_process(tmp_path: Path) -> None:
     with launcher(MARKED, tmp_path / "read") as pid, launcher(READER.format(pid=pid), tmp_path / "reader") as reader:
-        found = cluster_marks.marked(Role.LAUNCHER)
+        found = process_locks.find_lock_holders(ProcessRole.LAUNCHER)
         assert found[tmp_path / "read"].pid == pid
         assert found[tmp_path / "reader"].pid == reader
         # The marked process must not mistake the reader for its own mark.
-        own = ProcessMark(Role.LAUNCHER, tmp_path / "own")
+        own = ProcessLock(ProcessRole.LAUNCHER, tmp_path / "own")
         with launcher(READER.format(pid=os.getpid()), tmp_path / "reader2"):
-            assert cluster_marks.find(Role.LAUNCHER, tmp_path / "own") is None
-        own.remove()
+            assert process_locks.find_lock_holder(ProcessRole.LAUNCHER, tmp_path / "own") is None
+        own.release()
 
 
 def test__launcher_of_an_earlier_version__is_found_by_its_lost_lock(tmp_path: Path) -> None:
     with launcher(UNMARKED, tmp_path / "demo") as pid:
-        assert cluster_marks.unmarked_launchers(tmp_path) == {tmp_path / "demo": pid}
-        assert cluster_marks.unmarked_launchers(tmp_path / "other") == {}
+        assert process_locks.find_launchers_without_lock(tmp_path) == {tmp_path / "demo": pid}
+        assert process_locks.find_launchers_without_lock(tmp_path / "other") == {}

@@ -14,15 +14,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.adapters.records.state_file import SPARE_LINES, StateFile
+from quaestor_actors.adapters.records.state_file import MAX_OUTDATED_LINES, StateFile
 from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import Group, Phase
-from quaestor_actors.core.member.state import Health, Member, MemberState
+from quaestor_actors.core.agent.state import AgentPhase, AgentState
+from quaestor_actors.core.member.state import Health, MemberState, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 
 TIMES = st.floats(allow_nan=False, allow_infinity=False)
 MEMBERS = st.builds(
-    Member,
+    SupervisedMember,
     member_id=st.sampled_from(["Worker/1", "Worker/2", "Worker/3", "Ä \u2028/1"]),
     state=st.sampled_from(MemberState),
     reason=st.text(max_size=50),
@@ -38,17 +38,17 @@ MEMBERS = st.builds(
     due=st.none() | st.text(max_size=10),
 )
 GROUPS = st.builds(
-    lambda members, **others: Group(members=MappingProxyType({m.member_id: m for m in members}), **others),
+    lambda members, **others: AgentState(members=MappingProxyType({m.member_id: m for m in members}), **others),
     members=st.lists(MEMBERS, max_size=4),
-    phase=st.sampled_from(Phase),
+    phase=st.sampled_from(AgentPhase),
     reason=st.text(max_size=20),
     restarts=st.lists(TIMES, max_size=3).map(tuple),
     held=st.frozensets(st.sampled_from(["Worker/1", "Worker/2"])),
     rollout=st.builds(
         Rollout,
         reason=st.text(max_size=20),
-        left=st.lists(st.sampled_from(["Worker/1", "Worker/2"]), max_size=2).map(tuple),
-        aborted=st.text(max_size=20),
+        remaining_members=st.lists(st.sampled_from(["Worker/1", "Worker/2"]), max_size=2).map(tuple),
+        abort_reason=st.text(max_size=20),
         number=st.integers(0, 9),
     ),
     retired=st.dictionaries(st.sampled_from(["Worker/1", "Worker/2"]), st.integers(0, 9)).map(MappingProxyType),
@@ -58,11 +58,11 @@ member_id state reason since incarnation retired process port foreign fingerprin
 afterwards drained completed cause failures failed_starts failed_checks health check check_pending deadline recycle_at
 due idle_watched
 """
-EXAMPLE = Member(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=2), port=5161)
+EXAMPLE = SupervisedMember(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=2), port=5161)
 
 
-def group_of(*members: Member) -> Group:
-    return Group(members=MappingProxyType({member.member_id: member for member in members}))
+def group_of(*members: SupervisedMember) -> AgentState:
+    return AgentState(members=MappingProxyType({member.member_id: member for member in members}))
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def path(tmp_path: Path) -> Path:
 
 
 @given(groups=st.lists(GROUPS, min_size=1, max_size=5))
-def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, groups: list[Group]) -> None:
+def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, groups: list[AgentState]) -> None:
     file = StateFile(tmp_path_factory.mktemp("state") / "agent.json")
     for group in groups:
         file.save(group)
@@ -79,7 +79,7 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
 
 
 def test__missing_file__gives_an_empty_group(path: Path) -> None:
-    assert StateFile(path).load() == Group()
+    assert StateFile(path).load() == AgentState()
 
 
 def test__file_cut_at_any_byte__has_only_former_states(path: Path) -> None:
@@ -111,15 +111,15 @@ def test__file_of_another_version_or_boot__is_ignored(path: Path, header: dict[s
     StateFile(path).save(group_of(EXAMPLE))
     first, *others = path.read_text().splitlines()
     path.write_text("\n".join([json.dumps({**json.loads(first), **header}), *others]))
-    assert StateFile(path).load() == Group()
+    assert StateFile(path).load() == AgentState()
 
 
 def test__many_changes__keep_the_file_small(path: Path) -> None:
     file = StateFile(path)
-    for incarnation in range(3 * SPARE_LINES):
+    for incarnation in range(3 * MAX_OUTDATED_LINES):
         file.save(group_of(replace(EXAMPLE, incarnation=incarnation)))
-    assert len(path.read_text().splitlines()) < SPARE_LINES + 10
-    assert StateFile(path).load().members["Worker/1"].incarnation == 3 * SPARE_LINES - 1
+    assert len(path.read_text().splitlines()) < MAX_OUTDATED_LINES + 10
+    assert StateFile(path).load().members["Worker/1"].incarnation == 3 * MAX_OUTDATED_LINES - 1
 
 
 @pytest.mark.parametrize("damage", [Path.unlink, lambda path: os.truncate(path, 0)], ids=["removed", "emptied"])
@@ -160,7 +160,7 @@ def test__file__is_private_and_the_only_one(path: Path) -> None:
 
 def test__unreadable_file__counts_as_missing(path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path.mkdir()
-    assert StateFile(path).load() == Group()
+    assert StateFile(path).load() == AgentState()
     assert f"cannot read {path}: Is a directory" in caplog.text
 
 

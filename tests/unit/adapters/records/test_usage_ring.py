@@ -6,21 +6,29 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.records.usage_ring import FOLDER, SPAN_S, STEP_S, read_samples, write_samples
+from quaestor_actors.adapters.records.usage_ring import (
+    RETENTION_S,
+    SAMPLE_INTERVAL_S,
+    USAGE_DIRECTORY_NAME,
+    read_samples,
+    write_samples,
+)
 
 NOW = 1_800_000_000.0
 
 
 def test__three_hours__leave_the_last_one_in_order(tmp_path: Path) -> None:
-    steps = int(SPAN_S / STEP_S)
+    steps = int(RETENTION_S / SAMPLE_INTERVAL_S)
     for step in range(3 * steps):
-        write_samples(tmp_path, NOW + step * STEP_S, {"Worker/1": (1.5, step, None), "Worker/10": (0.0, -1, 0.5)})
-    found = read_samples(tmp_path, "Worker/1", NOW + 3 * SPAN_S)
-    assert found == [(NOW + step * STEP_S, (1.5, step, None)) for step in range(2 * steps, 3 * steps)]
-    assert len(list((tmp_path / FOLDER).iterdir())) == steps
+        write_samples(
+            tmp_path, NOW + step * SAMPLE_INTERVAL_S, {"Worker/1": (1.5, step, None), "Worker/10": (0.0, -1, 0.5)}
+        )
+    found = read_samples(tmp_path, "Worker/1", NOW + 3 * RETENTION_S)
+    assert found == [(NOW + step * SAMPLE_INTERVAL_S, (1.5, step, None)) for step in range(2 * steps, 3 * steps)]
+    assert len(list((tmp_path / USAGE_DIRECTORY_NAME).iterdir())) == steps
 
 
-@pytest.mark.parametrize("now", [NOW + SPAN_S + 1, NOW - 5], ids=["too old", "clock set back"])
+@pytest.mark.parametrize("now", [NOW + RETENTION_S + 1, NOW - 5], ids=["too old", "clock set back"])
 def test__sample_outside_of_the_hour__is_left_out(tmp_path: Path, now: float) -> None:
     write_samples(tmp_path, NOW, {"Worker/1": (1.0, 2, 0.5)})
     assert read_samples(tmp_path, "Worker/1", NOW) == [(NOW, (1.0, 2, 0.5))]
@@ -37,5 +45,5 @@ def test__any_name__is_found(tmp_path: Path, name: str) -> None:
 def test__damaged_file__costs_one_sample(tmp_path: Path, content: bytes) -> None:
     assert read_samples(tmp_path, "Worker/1", NOW) == []
     write_samples(tmp_path, NOW, {"Worker/1": (1.0, 2, 0.5)})
-    (tmp_path / FOLDER / "1").write_bytes(content)
+    (tmp_path / USAGE_DIRECTORY_NAME / "1").write_bytes(content)
     assert read_samples(tmp_path, "Worker/1", NOW + 60) == [(NOW, (1.0, 2, 0.5))]

@@ -20,10 +20,10 @@ from support.running_balancer import RunningBalancer
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.xds.call_reports import MAX_ENTRIES, PAUSE_S
+from quaestor_actors.adapters.xds.call_reports import DELAY_AFTER_REPORT_S, MAX_ENTRIES
 from quaestor_actors.core.spec import XdsSpec
 from quaestor_actors.core.xds.clients import Rejection, XdsRejected
-from quaestor_actors.core.xds.stream import Kind
+from quaestor_actors.core.xds.stream import ResourceKind
 
 Start = Callable[..., RunningBalancer]
 
@@ -55,14 +55,14 @@ def test__client__follows_the_health_of_members(start: Start, servers: list[Tiny
     first, second = servers
     balancer = start()
     with AdsClient(port) as client:
-        client.follow(Kind.ENDPOINTS, "Worker", "None")
+        client.follow(ResourceKind.ENDPOINTS, "Worker", "None")
         balancer.register(registration(first.port), registration(second.port))
         # The addresses of members take a moment longer.
         assert client.ports() == {"None": set()}
         assert client.ports() == {"Worker": {first.port, second.port}}
-        first.set("Worker", NOT_SERVING)
+        first.update_term("Worker", NOT_SERVING)
         assert client.ports() == {"Worker": {second.port}}
-        first.set("Worker", SERVING)
+        first.update_term("Worker", SERVING)
         assert client.ports() == {"Worker": {first.port, second.port}}
         balancer.register()
         assert client.ports() == {"Worker": set()}
@@ -73,8 +73,8 @@ def test__restarted_balancer__says_nothing_before_it_knows_the_members(
 ) -> None:
     balancer = start()
     with AdsClient(port) as client:
-        client.follow(Kind.ENDPOINTS, "Worker")
-        client.follow(Kind.LISTENER, "Worker")
+        client.follow(ResourceKind.ENDPOINTS, "Worker")
+        client.follow(ResourceKind.LISTENER, "Worker")
         # The listener does not depend on the members.
         assert client.receive().type_url.endswith("Listener")
         balancer.register(*(registration(server.port) for server in servers))
@@ -85,16 +85,16 @@ def test__rejection__is_reported_and_shown(start: Start, port: int) -> None:
     balancer = start()
     balancer.register()
     with AdsClient(port) as client:
-        client.follow(Kind.CLUSTER, "Worker")
+        client.follow(ResourceKind.CLUSTER, "Worker")
         client.receive(error="no such policy")
         (rejected,) = wait_until(
             lambda: [item for item in balancer.heard.items if isinstance(item, XdsRejected)], 10, "the rejection"
         )
         assert rejected.rejection == Rejection(kind="cluster", resource="Worker", reason="no such policy")
-        (shown,) = balancer.balancer.xds_clients()
+        (shown,) = balancer.balancer.list_xds_clients()
         assert (shown.node_id, shown.services, shown.is_current) == ("test", ("Worker",), False)
         assert shown.rejections == (rejected.rejection,)
-    wait_until(lambda: not balancer.balancer.xds_clients(), 10, "the client to be gone")
+    wait_until(lambda: not balancer.balancer.list_xds_clients(), 10, "the client to be gone")
 
 
 @pytest.mark.parametrize("request_", [discovery_pb2.DiscoveryRequest(), b"\xff"], ids=["no type", "no message"])
@@ -110,7 +110,7 @@ def test__wrong_request__ends_the_stream(start: Start, port: int, request_: Any)
 def test__limits__fit_into_a_signed_number(start: Start, port: int) -> None:
     start().register()
     with AdsClient(port, user_agent="gRPC Java") as client:
-        client.follow(Kind.CLUSTER, "Worker")
+        client.follow(ResourceKind.CLUSTER, "Worker")
         (limits,) = cluster_pb2.Cluster.FromString(client.receive().resources[0].value).circuit_breakers.thresholds
     assert limits.max_requests.value == 2**31 - 1
 
@@ -119,7 +119,7 @@ def test__reports_of_calls__are_read_slowly_and_in_part(start: Start, servers: l
     balancer, one = start(), registration(servers[0].port)
     balancer.register(one)
     with AdsClient(port) as client:
-        client.follow(Kind.ENDPOINTS, "Worker")
+        client.follow(ResourceKind.ENDPOINTS, "Worker")
         client.ports()
     report = lrs_pb2.LoadStatsRequest()
     report.cluster_stats.add(cluster_name="Unknown").upstream_locality_stats.add(total_error_requests=1)
@@ -133,10 +133,10 @@ def test__reports_of_calls__are_read_slowly_and_in_part(start: Start, servers: l
         stream = method(iter(requests), timeout=10)
         assert lrs_pb2.LoadStatsResponse.FromString(next(stream)).send_all_clusters
         assert stream.code() is grpc.StatusCode.INVALID_ARGUMENT
-        assert time.monotonic() - began >= 2 * PAUSE_S
+        assert time.monotonic() - began >= 2 * DELAY_AFTER_REPORT_S
     status = balancer.status_of(one)
     assert status is not None
-    assert status.errors.total == (MAX_ENTRIES - 1, 0)
+    assert status.errors.total_calls == (MAX_ENTRIES - 1, 0)
 
 
 def test__client_with_a_certificate__is_served(start: Start, port: int, tmp_path: Path) -> None:
@@ -152,9 +152,9 @@ def test__client_with_a_certificate__is_served(start: Start, port: int, tmp_path
     balancer.register()
     roots = authority.root_pem
     with AdsClient(port, credentials=grpc.ssl_channel_credentials(roots)) as client:
-        client.follow(Kind.ENDPOINTS, "Worker")
+        client.follow(ResourceKind.ENDPOINTS, "Worker")
         assert client.status() is grpc.StatusCode.UNAVAILABLE
     known = grpc.ssl_channel_credentials(roots, Path(key).read_bytes(), Path(certificate).read_bytes())
     with AdsClient(port, credentials=known) as client:
-        client.follow(Kind.ENDPOINTS, "Worker")
+        client.follow(ResourceKind.ENDPOINTS, "Worker")
         assert client.ports() == {"Worker": set()}

@@ -4,32 +4,32 @@ from __future__ import annotations
 
 from support.xds_clients import ENVOY, GRPC, member, service
 
-from quaestor_actors.adapters.xds.catalog import Catalog, Services
+from quaestor_actors.adapters.xds.catalog import ClientCatalog, ServiceResourceCache
 from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
-from quaestor_actors.core.xds.localities import Service
-from quaestor_actors.core.xds.stream import Kind
+from quaestor_actors.core.xds.localities import XdsService
+from quaestor_actors.core.xds.stream import ResourceKind
 
 
 def test__member_without_address__delays_no_other_service() -> None:
-    services = Services(BalancerSpec().find_service)
-    catalog = Catalog(services, ENVOY, "10.0.0.1")
-    assert catalog.names(Kind.CLUSTER) is None
-    assert catalog.version(Kind.CLUSTER, "Slow") is None
+    services = ServiceResourceCache(BalancerSpec().find_service)
+    catalog = ClientCatalog(services, ENVOY, "10.0.0.1")
+    assert catalog.list_names(ResourceKind.CLUSTER) is None
+    assert catalog.get_version(ResourceKind.CLUSTER, "Slow") is None
     services.is_complete = True
-    services.known["Slow"] = Service(spec=ServiceSpec(name="Slow"), is_unfinished=True)
+    services.services_by_name["Slow"] = XdsService(spec=ServiceSpec(name="Slow"), is_awaiting_addresses=True)
     # Envoy follows all clusters, and gets them together.
-    assert catalog.version(Kind.CLUSTER, "Slow") is not None
-    assert catalog.version(Kind.ENDPOINTS, "Slow") is None
-    assert catalog.version(Kind.ENDPOINTS, "Other") is not None
+    assert catalog.get_version(ResourceKind.CLUSTER, "Slow") is not None
+    assert catalog.get_version(ResourceKind.ENDPOINTS, "Slow") is None
+    assert catalog.get_version(ResourceKind.ENDPOINTS, "Other") is not None
 
 
 def test__clients__share_endpoints_unless_one_prefers_its_host() -> None:
-    services = Services(BalancerSpec().find_service)
+    services = ServiceResourceCache(BalancerSpec().find_service)
     services.is_complete = True
     members = member(1), member(2, host="10.0.0.2")
-    services.known["Worker"] = service(*members, preferring_hosts=frozenset({"10.0.0.1"}))
+    services.services_by_name["Worker"] = service(*members, hosts_preferring_local=frozenset({"10.0.0.1"}))
     first, neighbour, second, third = (
-        services.find_resource(Kind.ENDPOINTS, "Worker", GRPC, f"10.0.0.{number}") for number in (1, 1, 2, 3)
+        services.find_resource(ResourceKind.ENDPOINTS, "Worker", GRPC, f"10.0.0.{number}") for number in (1, 1, 2, 3)
     )
     assert first is neighbour
     assert second is third

@@ -9,9 +9,9 @@ import pytest
 from support.directories import point_at
 from testbed.command_line import Answer, quaestor
 
-from quaestor_actors.adapters.records.history import NAME, History
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-from quaestor_actors.core.changes.history import Result
+from quaestor_actors.core.changes.history import ConfigurationOutcome
 from quaestor_actors.operations.queries.configuration import read_cluster
 
 TEXT = "clusterConfig: {name: demo}\nagents: [{agentType: Worker, executablePath: /bin/sleep, processCount: %d}]\n"
@@ -27,11 +27,15 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "releases" / "42").mkdir()
     folder = tmp_path / "current"
     folder.symlink_to("releases/41")
-    history = History(tmp_path / "log" / "demo" / NAME)
-    for count, result in ((1, Result.GOOD), (2, Result.ROLLED_BACK), (3, Result.GOOD)):
+    history = HistoryStore(tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME)
+    for count, result in (
+        (1, ConfigurationOutcome.GOOD),
+        (2, ConfigurationOutcome.ROLLED_BACK),
+        (3, ConfigurationOutcome.GOOD),
+    ):
         (folder / CLUSTER_FILE).write_text(TEXT % count)
-        entry = history.add(read_cluster(folder).configuration, by="anna", how="apply")
-        history.judge(entry, result)
+        entry = history.add_entry(read_cluster(folder).configuration, by="anna", how="apply")
+        history.record_result(entry, result)
     return folder
 
 
@@ -68,8 +72,8 @@ def test__stored_file__is_printed_as_it_was(folder: Path) -> None:
     balanced = "clusterConfig: {name: demo}\nagents: [{agentType: LoadBalancer}]"
     (folder / CLUSTER_FILE).write_text(balanced)
     (folder / LOAD_BALANCER_FILE).write_bytes(b"loadBalancerConfig: {port: 5155} # \xe9\r\n")
-    history = History(folder.parent / "log" / "demo" / NAME)
-    history.add(read_cluster(folder).configuration, by="anna", how="apply")
+    history = HistoryStore(folder.parent / "log" / "demo" / HISTORY_DIRECTORY_NAME)
+    history.add_entry(read_cluster(folder).configuration, by="anna", how="apply")
     assert shown("4", "--files", CLUSTER_FILE).out == balanced
     answer = shown("4", "--files")
     assert (answer.code, answer.out) == (2, "")

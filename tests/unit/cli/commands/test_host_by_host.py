@@ -17,12 +17,12 @@ from quaestor_actors.actors.messages.configuration import ConfigurationReply, Co
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.cli.commands import host_by_host
 from quaestor_actors.cli.terminal import following
-from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions import rounds
+from quaestor_actors.operations.actions import host_rollout
 from quaestor_actors.operations.waiting import polling
 
-REPLACE = Plan(actions=(Action(subject="Worker/1", verb="replace", detail="its arguments"),), digest="new-1")
+REPLACE = ChangePlan(actions=(PlanAction(subject="Worker/1", verb="replace", detail="its arguments"),), digest="new-1")
 VIEW = ConfigurationView(number=7, result="good", reason="", at=0.0, by="ann", how="apply", former=7)
 
 
@@ -36,7 +36,7 @@ class World:
         self.outcomes: dict[str, ConfigurationView] = {}
         self.lost: set[str] = set()
         self.plans = dict.fromkeys(self.views, REPLACE)
-        self.later_plans: dict[str, Plan] = {}
+        self.later_plans: dict[str, ChangePlan] = {}
         """They come when the first host changes."""
         self.states = dict.fromkeys(self.views, "serving")
 
@@ -69,20 +69,20 @@ class World:
 
     def apply(self, hosts: str = "all", **options: Any) -> None:
         request = ConfigurationRequest(request_id="", by="ann")
-        host_by_host.carry_out(
-            rounds.begin(Path("shop"), hosts, request),
-            host_by_host.Options(**{"verb": "apply", "yes": True, **options}),
+        host_by_host.run_rollout(
+            host_rollout.begin_host_rollout(Path("shop"), hosts, request),
+            host_by_host.ChangeOptions(**{"verb": "apply", "yes": True, **options}),
         )
 
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
-    monkeypatch.setattr(rounds, "own_host", lambda _: "a2")
-    monkeypatch.setattr(rounds, "ask_hosts", made.ask)
-    for module in (rounds, polling):
+    monkeypatch.setattr(host_rollout, "read_own_host_name", lambda _: "a2")
+    monkeypatch.setattr(host_rollout, "ask_hosts", made.ask)
+    for module in (host_rollout, polling):
         monkeypatch.setattr(module, "ask_status", made.status)
-    monkeypatch.setattr(following, "running_cluster", Path)
+    monkeypatch.setattr(following, "find_running_cluster", Path)
     monkeypatch.setattr("sys.stdin", io.StringIO())
     return made
 
@@ -108,7 +108,7 @@ def test__a_host_fails__the_next_ones_do_not_change(world: World, result: str) -
 
 def test__a_host_refuses_it_or_nobody_confirms__no_host_changes(world: World) -> None:
     with pytest.raises(click.UsageError):
-        world.apply(yes=False)
+        world.apply(skips_confirmation=False)
     world.refusals["a3"] = "there is no program w.py"
     with pytest.raises(ConflictError, match=r"^a3: there is no program w\.py\nnothing was done on any host$"):
         world.apply()
@@ -154,7 +154,7 @@ def test__plan_of_a_later_host_changes__the_round_ends_before_it(world: World) -
 def test__later_host_has_taken_files_by_itself__counts_only_with_the_confirmed_ones(
     world: World, digest: str, asked: list[str]
 ) -> None:
-    world.later_plans["a1"] = Plan(digest=digest)
+    world.later_plans["a1"] = ChangePlan(digest=digest)
     with suppress(OperationError):
         world.apply()
     assert world.asked == asked
@@ -165,7 +165,7 @@ def test__digest_of_other_plans__no_host_changes(world: World, digest: str) -> N
     with pytest.raises(ConflictError, match="has changed: "):
         world.apply(digest=digest)
     assert world.asked == []
-    world.apply(digest="new-1.new-1.new-1", yes=False)
+    world.apply(digest="new-1.new-1.new-1", skips_confirmation=False)
     assert len(world.asked) == 3
 
 

@@ -17,12 +17,12 @@ import pytest
 from testbed.cluster import QUAESTOR, Cluster, make_cluster
 
 from quaestor_actors.cli.commands.install_service import (
-    Service,
-    directory_value,
-    next_steps,
-    quoted,
-    quoted_program,
-    unit_text,
+    SystemdService,
+    format_directory_value,
+    list_next_steps,
+    quote_argument,
+    quote_program,
+    render_unit_file,
 )
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction, StopSpec
 from quaestor_actors.errors import OperationError
@@ -51,13 +51,13 @@ def open_directory() -> Iterator[Path]:
         yield directory
 
 
-BASE = Service(
+BASE = SystemdService(
     name="quaestor-test",
     spec=ClusterSpec(name="test"),
-    command=QUAESTOR,
-    verb="cluster",
-    directory=Path("/etc/quaestor"),
-    per_user=False,
+    program=QUAESTOR,
+    subcommand="cluster",
+    config_directory=Path("/etc/quaestor"),
+    is_user_service=False,
 )
 
 
@@ -117,7 +117,7 @@ def test__strange_paths__reach_systemd_unchanged(open_directory: Path) -> None:
     directory = open_directory / (STRANGE + "\\")
     directory.mkdir()
     unit = open_directory / "quaestor-strange.service"
-    unit.write_text(unit_text(replace(BASE, command=program, directory=directory, per_user=True)))
+    unit.write_text(render_unit_file(replace(BASE, program=program, config_directory=directory, is_user_service=True)))
     account = as_systemd_reads_it(unit)
     # systemd shows the command quoted for a shell; it replaces `$$` with `$` only at the start.
     shown = re.search(r"^\s*Command Line: (.*/quaestor.*)$", account, flags=re.MULTILINE)
@@ -134,8 +134,8 @@ def test__strange_paths__reach_systemd_unchanged(open_directory: Path) -> None:
 @pytest.mark.skipif(SYSTEMD is None, reason="systemd is not installed")
 @pytest.mark.parametrize("name", ["a:b", "it's %n ${HOME};#\\"])
 def test__strange_cluster_name__reaches_systemd_unchanged(open_directory: Path, name: str) -> None:
-    service = replace(BASE, name="quaestor-a:b", spec=ClusterSpec(name=name), command=Path("/bin/true"))
-    text = unit_text(replace(service, directory=open_directory, run_as=OTHER_USER))
+    service = replace(BASE, name="quaestor-a:b", spec=ClusterSpec(name=name), program=Path("/bin/true"))
+    text = render_unit_file(replace(service, config_directory=open_directory, run_as=OTHER_USER))
     unit = open_directory / "quaestor-a:b.service"
     # This test uses a user's own manager, which cannot start a service as another user.
     unit.write_text(text.replace(f"User={OTHER_USER}\n", ""))
@@ -155,17 +155,17 @@ def test__sudo_in_members__comment_names_the_lines_to_remove(quaestor: Cluster) 
 
 
 def test__quoting__is_only_where_needed() -> None:
-    assert quoted("/etc/quaestor") == "/etc/quaestor"
-    assert quoted("a b") == '"a b"'
-    assert quoted("50%") == '"50%%"'
-    assert quoted("$HOME") == '"$$HOME"'
-    assert quoted('say "x\\"') == '"say \\"x\\\\\\""'
-    assert quoted("") == '""'
-    assert quoted_program("/opt/a$b/quaestor") == "/opt/a$b/quaestor"
-    assert directory_value("/opt/a b") == "/opt/a b"
-    assert directory_value("/opt/a ") == "/opt/a /"
+    assert quote_argument("/etc/quaestor") == "/etc/quaestor"
+    assert quote_argument("a b") == '"a b"'
+    assert quote_argument("50%") == '"50%%"'
+    assert quote_argument("$HOME") == '"$$HOME"'
+    assert quote_argument('say "x\\"') == '"say \\"x\\\\\\""'
+    assert quote_argument("") == '""'
+    assert quote_program("/opt/a$b/quaestor") == "/opt/a$b/quaestor"
+    assert format_directory_value("/opt/a b") == "/opt/a b"
+    assert format_directory_value("/opt/a ") == "/opt/a /"
     with pytest.raises(OperationError, match="quotes or backslashes"):
-        quoted_program("/opt/it's/quaestor")
+        quote_program("/opt/it's/quaestor")
 
 
 def test__unit__keeps_members_alive_and_the_service_going(quaestor: Cluster) -> None:
@@ -193,19 +193,19 @@ def test__deadlines__exceed_those_of_the_configuration() -> None:
         shutdown_action=ShutdownAction.KILL,
         stop=StopSpec(drain_s=60.0, deadline_s=120.5),
     )
-    unit = settings(unit_text(replace(BASE, spec=ClusterSpec(name="slow", agents=(worker,)))))
+    unit = settings(render_unit_file(replace(BASE, spec=ClusterSpec(name="slow", agents=(worker,)))))
     assert int(unit["TimeoutStartSec"]) > 300
     assert int(unit["TimeoutStopSec"]) > 180
     many = tuple(replace(worker, agent_type=f"W{number}") for number in range(300))
-    slower = settings(unit_text(replace(BASE, spec=ClusterSpec(name="slow", agents=many))))
+    slower = settings(render_unit_file(replace(BASE, spec=ClusterSpec(name="slow", agents=many))))
     assert int(slower["TimeoutStopSec"]) > int(unit["TimeoutStopSec"]), "the tree has to see to each"
 
 
 def test__members_of_other_users__keep_their_rights() -> None:
     worker = AgentSpec(agent_type="Worker", executable="/bin/w", user="www-data")
-    unit = settings(unit_text(replace(BASE, spec=ClusterSpec(name="users", agents=(worker,)))))
+    unit = settings(render_unit_file(replace(BASE, spec=ClusterSpec(name="users", agents=(worker,)))))
     assert "NoNewPrivileges" not in unit
-    assert settings(unit_text(BASE))["NoNewPrivileges"] == "yes"
+    assert settings(render_unit_file(BASE))["NoNewPrivileges"] == "yes"
 
 
 def test__run_as__folders_survive_a_stop(quaestor: Cluster) -> None:
@@ -238,9 +238,9 @@ def test__user_service__goes_to_the_folder_of_the_user_manager(quaestor: Cluster
 
 
 def test__system_service__goes_to_the_folder_of_systemd() -> None:
-    steps = next_steps(BASE, Path("/etc/systemd/system/quaestor-test.service"))
+    steps = list_next_steps(BASE, Path("/etc/systemd/system/quaestor-test.service"))
     assert steps[:2] == ["systemctl daemon-reload", "systemctl enable --now quaestor-test"]
-    copied = next_steps(BASE, Path("/tmp/my units/x.service"))  # noqa: S108 - a path in a text, nothing is there
+    copied = list_next_steps(BASE, Path("/tmp/my units/x.service"))  # noqa: S108 - a path in a text, nothing is there
     assert copied[0] == "install -D -m 644 '/tmp/my units/x.service' /etc/systemd/system/quaestor-test.service"
 
 
@@ -329,7 +329,7 @@ def test__folder_that_others_can_change__gives_a_warning(quaestor: Cluster) -> N
 def test__agent_with_a_limit__gets_delegation_in_the_place_of_protected_groups() -> None:
     plain = AgentSpec(agent_type="Worker", executable="/bin/worker")
     without, limited = (
-        settings(unit_text(replace(BASE, spec=ClusterSpec(name="test", agents=(agent,)))))
+        settings(render_unit_file(replace(BASE, spec=ClusterSpec(name="test", agents=(agent,)))))
         for agent in (plain, replace(plain, cpu_limit=0.5))
     )
     assert without.keys() - limited.keys() == {"ProtectControlGroups"}

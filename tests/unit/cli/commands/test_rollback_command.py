@@ -9,9 +9,9 @@ import pytest
 from support.commanded_tree import CommandedTree, commanded_tree
 from testbed.command_line import quaestor
 
-from quaestor_actors.adapters.records.history import NAME, History
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE
-from quaestor_actors.core.changes.history import Result
+from quaestor_actors.core.changes.history import ConfigurationOutcome
 from quaestor_actors.operations.queries.configuration import read_cluster
 
 TEXT = """
@@ -24,10 +24,12 @@ agents: [{agentType: Worker, executablePath: /bin/sleep, serviceNames: [Worker],
 def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
     """Run a cluster that had one member first, then two, and has three now."""
     monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path / "log"))
-    history = History(tmp_path / "log" / "demo" / NAME)
+    history = HistoryStore(tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME)
     for count in (1, 2, 3):
         (tmp_path / CLUSTER_FILE).write_text(TEXT % count)
-        history.judge(history.add(read_cluster(tmp_path).configuration, by="anna", how="apply"), Result.GOOD)
+        history.record_result(
+            history.add_entry(read_cluster(tmp_path).configuration, by="anna", how="apply"), ConfigurationOutcome.GOOD
+        )
     with commanded_tree(tmp_path, read_cluster(tmp_path).spec, monkeypatch) as running:
         running.note_configuration()
         yield running
@@ -51,7 +53,7 @@ def test__rollback__brings_a_former_configuration_back(
 def test__nothing_to_go_back_to__is_a_conflict(commanded: CommandedTree, tmp_path: Path) -> None:
     assert quaestor("rollback", "9", "--yes").code == 5
     for number in (2, 3):
-        (tmp_path / "log" / "demo" / NAME / f"{number}.json").unlink()
+        (tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME / f"{number}.json").unlink()
     answer = quaestor("rollback", "--yes")
     assert (answer.code, "no good configuration before" in answer.err) == (5, True)
     assert len(commanded.tree.states) == 3

@@ -13,7 +13,7 @@ from support.documented_keys import documented_keys
 from testbed.cluster import ROOT
 from testbed.command_line import quaestor
 
-from quaestor_actors.cli.commands.schema import ConfigFile, configuration_schema
+from quaestor_actors.cli.commands.schema import ConfigFile, build_configuration_schema
 from quaestor_actors.config.keys.descriptions import DESCRIPTIONS
 from quaestor_actors.config.keys.models import AgentKeys, ClusterKeys, LoadBalancerKeys
 
@@ -21,7 +21,7 @@ SAMPLES = sorted([*(ROOT / "conf").glob("*.yml"), *(ROOT / "examples").rglob("*.
 
 
 def validator(file: ConfigFile) -> jsonschema.Draft7Validator:
-    return jsonschema.Draft7Validator(configuration_schema(file))
+    return jsonschema.Draft7Validator(build_configuration_schema(file))
 
 
 def faults(agent: str, *, file: ConfigFile = ConfigFile.CLUSTER) -> list[str]:
@@ -36,7 +36,7 @@ def test__schema__is_valid_and_printed(file: ConfigFile) -> None:
     assert (answer.code, answer.err) == (0, "")
     printed: dict[str, Any] = json.loads(answer.out)
     jsonschema.Draft7Validator.check_schema(printed)
-    assert printed == configuration_schema(file)
+    assert printed == build_configuration_schema(file)
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda path: str(path.relative_to(ROOT)))
@@ -50,10 +50,10 @@ def test__every_key__has_a_description() -> None:
         (ConfigFile.CLUSTER, "clusterConfig", ClusterKeys),
         (ConfigFile.LOAD_BALANCER, "loadBalancerConfig", LoadBalancerKeys),
     ):
-        definitions = configuration_schema(file)["definitions"]
+        definitions = build_configuration_schema(file)["definitions"]
         for section, model in ((name, keys), ("agent", AgentKeys)):
             properties = definitions[section]["properties"]
-            assert tuple(properties) == model.names()
+            assert tuple(properties) == model.list_key_names()
             assert all(rule["description"] for rule in properties.values())
 
 

@@ -16,7 +16,13 @@ from testbed.command_line import quaestor
 from quaestor_actors.cli.commands import xds_bootstrap
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import LOAD_BALANCER, AgentSpec, BalancerSpec, ClusterSpec, HostSpec, XdsSpec
-from quaestor_actors.core.xds.bootstrap import VARIABLE, ControlPlane, control_plane, join_servers, variable_of
+from quaestor_actors.core.xds.bootstrap import (
+    BOOTSTRAP_VARIABLE,
+    ControlPlaneTarget,
+    build_bootstrap_variable,
+    build_control_plane_target,
+    join_servers,
+)
 
 SAMPLE = """
 clusterConfig: {name: demo}
@@ -30,7 +36,7 @@ HOSTS = tuple(HostSpec(name=f"a{number}", address=f"10.0.0.{number}") for number
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the current folder, which has a configuration; no cluster runs."""
     monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(tmp_path / "run"))
-    monkeypatch.setattr(xds_bootstrap, "Reader", ReadHere)
+    monkeypatch.setattr(xds_bootstrap, "ConfigurationReader", ReadHere)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "quaestor.cluster.config.yml").write_text(SAMPLE)
     return tmp_path
@@ -67,9 +73,9 @@ def test__addresses__are_joined_or_else_a_name_is_advised(options: str, expected
 
 
 def test__balancers_with_tls_and_those_of_members__are_not_joined() -> None:
-    plane = ControlPlane(servers=("10.0.0.1:1", "10.0.0.2:1"), cluster="demo")
+    plane = ControlPlaneTarget(servers=("10.0.0.1:1", "10.0.0.2:1"), cluster="demo")
     assert join_servers(replace(plane, has_tls=True)) is None
-    assert "ipv4" not in variable_of(plane, "Worker/1")[VARIABLE]
+    assert "ipv4" not in build_bootstrap_variable(plane, "Worker/1")[BOOTSTRAP_VARIABLE]
 
 
 def test__bootstrap_for_envoy_and_java__is_wrong_usage() -> None:
@@ -121,7 +127,7 @@ def test__envoy__leaves_a_balancer_that_is_down() -> None:
 
 
 def servers_of(spec: ClusterSpec, balancer: BalancerSpec) -> list[str]:
-    return list(control_plane(spec, balancer, XdsSpec(port=1), system_roots=lambda: None).servers)
+    return list(build_control_plane_target(spec, balancer, XdsSpec(port=1), system_roots=lambda: None).servers)
 
 
 @pytest.mark.parametrize(
@@ -160,8 +166,8 @@ def test__authorities_of_services__are_those_of_the_agents(
 ) -> None:
     balancer = BalancerSpec(ca_certificate_file="balancer.pem")
     spec = ClusterSpec(name="demo", agents=agents, balancer=balancer)
-    plane = control_plane(spec, balancer, XdsSpec(port=1), system_roots=lambda: "system.pem", own=own)
-    assert plane.tls_of_services.ca_certificate_file == expected
+    plane = build_control_plane_target(spec, balancer, XdsSpec(port=1), system_roots=lambda: "system.pem", own=own)
+    assert plane.service_tls.ca_certificate_file == expected
 
 
 def test__services_that_need_more__are_named_beside_the_bootstrap(folder: Path) -> None:

@@ -17,7 +17,7 @@ from support.xds_clients import BAD_POLICY, client
 from testbed.cluster import ROOT
 from testbed.command_line import quaestor
 
-from quaestor_actors.cli.doctor.xds import of_clients
+from quaestor_actors.cli.doctor.xds import check_xds_clients
 from quaestor_actors.core.diagnosis.problems import Severity
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 
@@ -80,7 +80,7 @@ def test__service_without_locations__is_explained_with_the_name_that_was_meant(s
 
 def test__problems_of_clients__are_one_finding_each__however_many_clients_have_them() -> None:
     rejecting, _, mistyped, _ = (row.client for row in XDS_CLIENTS)
-    first, second = of_clients((rejecting, mistyped, replace(rejecting, address="10.0.0.9:1"), mistyped), "demo")
+    first, second = check_xds_clients((rejecting, mistyped, replace(rejecting, address="10.0.0.9:1"), mistyped), "demo")
     assert (first.severity, second.severity) == (Severity.ERROR, Severity.WARNING)
     assert first.what.startswith("the xDS client 10.0.0.9:43212 and 1 more: each rejects the cluster Worker, and keeps")
     assert second.what.endswith("asks for Reprot, which no healthy member serves")

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.members import marks as member_marks  # noqa: F401 - another user may not be able to import it
-from quaestor_actors.cli.doctor.clusters import of_clusters
+from quaestor_actors.adapters.members import environment_tags as member_marks  # noqa: F401 - another user may not be able to import it
+from quaestor_actors.cli.doctor.clusters import check_clusters
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.transport.running_clusters import find_cluster
 
@@ -47,7 +47,7 @@ def status(base: Path) -> str:
 
 
 def doctor(base: Path) -> str:
-    return " ".join(f"{one.what}; {one.remedy}" for one in of_clusters(base))
+    return " ".join(f"{one.what}; {one.remedy}" for one in check_clusters(base))
 
 
 def test__folder_of_all_clusters__names_its_owner(base: Path) -> None:

@@ -14,7 +14,7 @@ from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.diagnosis.problems import Finding
-from quaestor_actors.peers.linked_hosts import locate_files
+from quaestor_actors.peers.linked_hosts import locate_etcd_files
 
 
 @pytest.fixture(autouse=True)
@@ -50,7 +50,7 @@ def test__a_cluster_without_data__names_its_etcd_and_creates_nothing(tmp_path: P
 def test__data_of_groups__has_its_etcd_the_way_to_a_newer_one_and_a_refusal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    data = tmp_path / locate_files("etcd-7170").etcd
+    data = tmp_path / locate_etcd_files("etcd-7170").etcd
     data.parent.mkdir(parents=True)
     with run_etcd(tmp_path) as etcd:
         (node,) = etcd.nodes

@@ -8,46 +8,51 @@ import pytest
 from support.listings import NOW
 from unit.cli.peers_listings import TROUBLED, group, host, peer, shown, store
 
-from quaestor_actors.cli.doctor.peers import of_groups, of_machines, of_own_etcd, of_version
-from quaestor_actors.core.etcd.space import FULL_REFUSAL
-from quaestor_actors.operations.views.peers import GroupView, group_lines, groups_of, peers_listing
-from quaestor_actors.operations.views.peers_etcd import store_lines, store_of, stores_of
+from quaestor_actors.cli.doctor.peers import (
+    check_built_in_etcd,
+    check_daemon_version,
+    check_groups,
+    check_machine_names,
+)
+from quaestor_actors.core.etcd.space import DATABASE_FULL_MESSAGE
+from quaestor_actors.operations.views.peers import GroupView, build_peers_listing, format_group_lines, parse_groups
+from quaestor_actors.operations.views.peers_etcd import format_store_problems, parse_store, parse_stores
 
 
 def groups(*stores: dict[str, Any]) -> tuple[GroupView, ...]:
-    return groups_of(shown(*stores))
+    return parse_groups(shown(*stores))
 
 
 def test__sound_groups__have_no_findings() -> None:
     found = groups(
         store(
-            group("shop", peer("a", "leads", boot="1"), peer("b", "follows", boot="1"), leader="a"),
-            group("cache", peer("c", "member", boot="1")),
-            group("starting", peer("d", "follows", boot="1")),
+            group("shop", peer("a", "leads", boot_id="1"), peer("b", "follows", boot_id="1"), leader="a"),
+            group("cache", peer("c", "member", boot_id="1")),
+            group("starting", peer("d", "follows", boot_id="1")),
         )
     )
-    assert [*of_groups(found), *of_machines(found)] == []
-    assert list(of_version(shown(), installed=shown()["version"])) == []
+    assert [*check_groups(found), *check_machine_names(found)] == []
+    assert list(check_daemon_version(shown(), installed=shown()["version"])) == []
 
 
 def test__group_on_standby__has_no_member_that_may_lead() -> None:
-    (finding,) = of_groups(groups(store(group("shop", peer("a", "standby"), peer("b", "standby")))))
+    (finding,) = check_groups(groups(store(group("shop", peer("a", "standby"), peer("b", "standby")))))
     assert "shop has no member that may lead" in finding.what
 
 
 def test__full_etcd__is_not_called_silent() -> None:
-    full = store_of(store(trouble=f"a:1 {FULL_REFUSAL}"))
-    assert "is full, and no member can join" in store_lines([full], NOW)[0]
-    assert next(of_own_etcd(full)).what.startswith("etcd is full, so no member can join")
+    full = parse_store(store(last_error=f"a:1 {DATABASE_FULL_MESSAGE}"))
+    assert "is full, and no member can join" in format_store_problems([full], NOW)[0]
+    assert next(check_built_in_etcd(full)).what.startswith("etcd is full, so no member can join")
 
 
 def test__group_in_two_etcds__has_two_leaders() -> None:
     one = store(group("shop", peer("a", "leads"), leader="a"), etcd="e1:2379")
     other = store(group("shop", peer("b", "leads"), leader="b"), etcd="e2:2379")
-    (finding,) = of_groups(groups(one, other))
+    (finding,) = check_groups(groups(one, other))
     assert (finding.severity, finding.where) == ("error", "e1:2379; e2:2379")
     elsewhere = store(group("shop", peer("b", "leads", is_here=False), leader="b"), etcd="e2:2379")
-    assert list(of_groups(groups(one, elsewhere))) == []
+    assert list(check_groups(groups(one, elsewhere))) == []
 
 
 @pytest.mark.parametrize(
@@ -77,7 +82,7 @@ def test__group_in_two_etcds__has_two_leaders() -> None:
 def test__etcd_of_the_daemon__has_a_remedy_that_fits(
     fields: dict[str, Any], severity: str, what: str, remedy: str
 ) -> None:
-    (finding,) = of_own_etcd(store_of(store(**fields)))
+    (finding,) = check_built_in_etcd(parse_store(store(**fields)))
     assert finding.severity == severity
     assert what in finding.what
     assert remedy in finding.remedy
@@ -85,17 +90,17 @@ def test__etcd_of_the_daemon__has_a_remedy_that_fits(
 
 def test__sound_etcd_of_the_daemon__has_no_findings() -> None:
     three = [host(number, "serves") for number in range(1, 4)]
-    assert [*of_own_etcd(store_of(store())), *of_own_etcd(store_of(store(hosts=three)))] == []
+    assert [*check_built_in_etcd(parse_store(store())), *check_built_in_etcd(parse_store(store(hosts=three)))] == []
 
 
 def test__two_machines_of_one_name__are_found() -> None:
-    found = groups(store(group("shop", peer("a", "leads", boot="1"), peer("b", "follows", boot="2"), leader="a")))
-    (finding,) = of_machines(found)
+    found = groups(store(group("shop", peer("a", "leads", boot_id="1"), peer("b", "follows", boot_id="2"), leader="a")))
+    (finding,) = check_machine_names(found)
     assert finding.what == "2 machines are called a1: those of shop/a and shop/b"
 
 
 def test__daemon_of_another_version__names_the_command() -> None:
-    (finding,) = of_version(shown(), installed="9.9")
+    (finding,) = check_daemon_version(shown(), installed="9.9")
     assert finding.remedy.startswith("kill 99: ")
 
 
@@ -107,7 +112,7 @@ def test__one_etcd_under_two_names__is_one_group_with_all_members_that_are_here(
         store(seen(first=True, second=False), etcd="e1:2379"),
         store(seen(first=False, second=True), etcd="e1:2379, e2:2379", lease_s=2.0),
     )
-    assert [each.is_here for each in found.peers] == [True, True]
+    assert [each.is_local for each in found.peers] == [True, True]
 
 
 @pytest.mark.parametrize(("left_s", "role"), [(1.5, "leads"), (0.0, "unknown"), (None, "unknown")])
@@ -115,21 +120,21 @@ def test__etcd_that_does_not_answer__leaders_are_known_until_the_end_of_the_leas
     left_s: float | None, role: str
 ) -> None:
     found = groups(
-        store(group("shop", peer("a", "leads"), leader="a"), trouble="no answer within 1 s", lease_left_s=left_s)
+        store(group("shop", peer("a", "leads"), leader="a"), last_error="no answer within 1 s", lease_left_s=left_s)
     )
-    assert [row.peer.role for row in peers_listing(found, (), now=NOW).rows] == [role]
+    assert [row.peer.role for row in build_peers_listing(found, (), now=NOW).rows] == [role]
 
 
 def test__many_groups__those_without_a_leader_come_first_and_the_rest_is_counted() -> None:
     many = [group(f"g{number}", peer("a", "leads"), leader="a") for number in range(9)]
-    lines = group_lines(groups(store(*many, group("lost", peer("a", "standby")))), (), NOW)
+    lines = format_group_lines(groups(store(*many, group("lost", peer("a", "standby")))), (), NOW)
     assert lines[0] == "group lost: no leader (all its members are on standby), 1 member, 1 standby"
     assert lines[-1] == "5 more: `quaestor peers` shows all groups"
     assert len(lines) == 6
 
 
 def test__status_lines__of_groups_of_every_kind() -> None:
-    assert group_lines(groups_of(TROUBLED), stores_of(TROUBLED), NOW) == (
+    assert format_group_lines(parse_groups(TROUBLED), parse_stores(TROUBLED), NOW) == (
         "etcd (the peers daemon's own) does not answer, and no member here leads: no connection: Connection refused",
         "group bank: no leader (etcd does not answer), 1 member, 1 standby",
         "group jobs: no leader (etcd does not answer), 1 member",
@@ -140,7 +145,7 @@ def test__status_lines__of_groups_of_every_kind() -> None:
 
 def test__a_built_in_etcd_that_is_nearly_full__is_in_the_list_and_a_finding() -> None:
     space = {"size_bytes": 9, "used_bytes": 8, "quota_bytes": 10, "has_alarm": False, "of_a_later_version": 1}
-    view = store_of({**store(), "space": space})
-    (finding,) = of_own_etcd(view)
+    view = parse_store({**store(), "space": space})
+    (finding,) = check_built_in_etcd(view)
     assert (finding.severity, finding.remedy) == ("warning", "delete data of its shared states")
-    assert ["is nearly full" in line for line in store_lines([view], NOW)] == [True]
+    assert ["is nearly full" in line for line in format_store_problems([view], NOW)] == [True]

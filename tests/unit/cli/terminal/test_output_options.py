@@ -6,9 +6,9 @@ import click
 import pytest
 from testbed.command_line import quaestor
 
-from quaestor_actors.cli.terminal.output_options import FormType
-from quaestor_actors.cli.verbs import quaestor as root
-from quaestor_actors.operations.views.listing import Form
+from quaestor_actors.cli.dispatch import quaestor as root
+from quaestor_actors.cli.terminal.output_options import OutputFormatType
+from quaestor_actors.operations.views.listing import OutputFormat
 
 LISTS = ("status", "tree", "plan", "registry list", "discover", "health", "load")
 
@@ -34,7 +34,7 @@ def test__constant_lists__have_no_watch_option() -> None:
 
 
 def test__older_name_of_the_table__is_accepted_but_not_in_the_help() -> None:
-    assert FormType(*Form).convert("text", None, None) is Form.TABLE
+    assert OutputFormatType(*OutputFormat).convert("text", None, None) is OutputFormat.TABLE
     assert quaestor("version", "-o", "text") == quaestor("version", "-o", "table") == quaestor("version")
     assert "text" not in quaestor("version", "--help").out
 

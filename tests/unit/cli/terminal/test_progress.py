@@ -7,12 +7,12 @@ from io import StringIO
 
 import pytest
 
-from quaestor_actors.cli.terminal.progress_line import Progress
+from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 
 
 def test__progress__off_a_terminal__prints_a_line_for_each_change() -> None:
     stream = StringIO()
-    progress = Progress(stream, is_drawn=False)
+    progress = ProgressReporter(stream, updates_in_place=False)
     for left in (9, 8, 7):
         progress.show("waiting for W/1", left_s=left, next_step=f"killed in {left}s")
     progress.show("waiting for W/2\x1b", left_s=6)
@@ -24,7 +24,7 @@ def test__progress__off_a_terminal__prints_a_line_for_each_change() -> None:
 def test__progress__on_a_terminal__updates_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "32")
     stream = StringIO()
-    progress = Progress(stream, is_drawn=True)
+    progress = ProgressReporter(stream, updates_in_place=True)
     progress.show("waiting for W/1", left_s=9, next_step="killed in 4s")
     progress.show("waiting for W/1")
     progress.clear()

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quaestor_actors.cli.terminal.screen import Canvas, ColourChoice, screen_of
+from quaestor_actors.cli.terminal.screen import Canvas, ColourChoice, inspect_screen
 
 
 @pytest.fixture
@@ -23,12 +23,12 @@ def tty() -> Iterator[io.TextIOWrapper]:
 
 
 def test__no_terminal__has_no_width_and_no_colours() -> None:
-    screen = screen_of(io.StringIO(), ColourChoice.AUTO, {"TERM": "xterm"})
+    screen = inspect_screen(io.StringIO(), ColourChoice.AUTO, {"TERM": "xterm"})
     assert (screen.is_terminal, screen.width, screen.has_colours) == (False, None, False)
 
 
 def test__terminal__without_a_size__has_the_usual_one(tty: io.TextIOWrapper) -> None:
-    screen = screen_of(tty, ColourChoice.AUTO, {"TERM": "xterm"})
+    screen = inspect_screen(tty, ColourChoice.AUTO, {"TERM": "xterm"})
     assert (screen.is_terminal, screen.width, screen.height, screen.has_colours) == (True, 80, 24, True)
 
 
@@ -44,15 +44,15 @@ def test__terminal__without_a_size__has_the_usual_one(tty: io.TextIOWrapper) -> 
     ],
 )
 def test__colours(tty: io.TextIOWrapper, environ: dict[str, str], choice: ColourChoice, *, has_colours: bool) -> None:
-    assert screen_of(tty, choice, environ).has_colours is has_colours
+    assert inspect_screen(tty, choice, environ).has_colours is has_colours
 
 
 def test__colour_always__also_off_a_terminal() -> None:
-    assert screen_of(io.StringIO(), ColourChoice.ALWAYS, {}).has_colours
+    assert inspect_screen(io.StringIO(), ColourChoice.ALWAYS, {}).has_colours
 
 
 def test__dumb_terminal__has_a_width_but_no_drawing(tty: io.TextIOWrapper) -> None:
-    screen = screen_of(tty, ColourChoice.AUTO, {"TERM": "dumb"})
+    screen = inspect_screen(tty, ColourChoice.AUTO, {"TERM": "dumb"})
     assert (screen.is_terminal, screen.width) == (False, 80)
 
 
@@ -78,7 +78,7 @@ def test__canvas__fills_the_terminal_and_leaves_another_text() -> None:
     stream = io.StringIO()
     with Canvas(stream) as canvas:
         entered = len(stream.getvalue())
-        canvas.show(["a", "b"], kept=lambda: "kept")
+        canvas.show(["a", "b"], render_final_text=lambda: "kept")
         assert stream.getvalue()[entered:] == "\x1b[H\x1b[Ka\n\x1b[Kb"
     assert stream.getvalue().endswith("\x1b[?1049lkept\n")
 

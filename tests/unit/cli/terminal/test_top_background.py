@@ -7,7 +7,7 @@ from threading import Event, get_ident
 import pytest
 from testbed.waiting import PATIENCE_S
 
-from quaestor_actors.cli.terminal.background import Background
+from quaestor_actors.cli.terminal.background import BackgroundRunner
 from quaestor_actors.errors import NotRunningError
 
 
@@ -20,10 +20,10 @@ def answered(question: object) -> list[object]:
             raise question
         return question
 
-    background = Background(woken.set)
-    background.ask(ask, lambda answer: found.extend((answer, get_ident())))
+    background = BackgroundRunner(woken.set)
+    background.submit(ask, lambda answer: found.extend((answer, get_ident())))
     assert woken.wait(PATIENCE_S)
-    background.deliver()
+    background.deliver_results()
     return found
 
 

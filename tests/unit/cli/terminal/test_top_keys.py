@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 import pytest
 
-from quaestor_actors.cli.terminal.keyboard import keys_in
+from quaestor_actors.cli.terminal.keyboard import parse_keys
 
 
 def nothing() -> str:
@@ -24,7 +24,7 @@ def keys(inputs: Iterable[str]) -> list[str]:
     """Return the keys of several inputs, with a moment between them."""
     found, rest = [], ""
     for text in inputs:
-        some, rest = keys_in(rest + text, nothing)
+        some, rest = parse_keys(rest + text, nothing)
         found += some
     return found
 
@@ -46,19 +46,19 @@ def keys(inputs: Iterable[str]) -> list[str]:
     ],
 )
 def test__key__has_a_name(text: str, expected: list[str]) -> None:
-    assert keys_in(text, nothing) == (expected, "")
+    assert parse_keys(text, nothing) == (expected, "")
 
 
 def test__sequence__may_come_in_pieces() -> None:
-    assert keys_in("\x1b", pieces("[", "A")) == (["up"], "")
-    assert keys_in("\x1b[5", pieces("~")) == (["page up"], "")
+    assert parse_keys("\x1b", pieces("[", "A")) == (["up"], "")
+    assert parse_keys("\x1b[5", pieces("~")) == (["page up"], "")
 
 
 @pytest.mark.parametrize("text", ["everybody", "ry", "quit\rrm -r x\r", "d y"])
 def test__pasted_text__is_no_key(text: str) -> None:
-    assert keys_in(text, nothing) == ([], "")
+    assert parse_keys(text, nothing) == ([], "")
     # A serial line brings letter after letter.
-    assert keys_in(text[0], pieces(*text[1:])) == ([], "")
+    assert parse_keys(text[0], pieces(*text[1:])) == ([], "")
 
 
 def test__marked_paste__is_no_key_however_it_is_cut() -> None:

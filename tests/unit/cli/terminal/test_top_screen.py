@@ -8,49 +8,51 @@ from itertools import pairwise
 import pytest
 from support.listings import EXPLAINED, MEASURED, NOW, TROUBLED, member
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.cli.terminal.top_screen import (
+    KeyEffect,
     Page,
-    Seen,
     TopState,
-    Wish,
-    advice_first,
-    help_page,
-    last_line,
-    members_page,
-    pressed,
-    text_page,
-    text_rows,
+    Viewport,
+    handle_key,
+    move_advice_to_top,
+    render_bottom_line,
+    render_help_page,
+    render_members_page,
+    render_text_page,
+    wrap_text_rows,
 )
-from quaestor_actors.operations.views.explain import explain_listing
-from quaestor_actors.operations.views.listing import Form, ShownList, rendered
-from quaestor_actors.operations.views.text import width_of
-from quaestor_actors.operations.views.top import SortBy, TopRow, top_listing
-from quaestor_actors.operations.views.wrapping import uncoloured, wrapped
+from quaestor_actors.operations.views.explain import build_explain_listing
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
+from quaestor_actors.operations.views.text import measure_width
+from quaestor_actors.operations.views.top import SortBy, TopRow, build_top_listing
+from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
-MEMBERS = Seen(members=("Worker/1", "Worker/2", "Worker/3"), room=2)
+MEMBERS = Viewport(members=("Worker/1", "Worker/2", "Worker/3"), page_size=2)
 CAUSE = "ModuleNotFoundError: No module named 'shop'"
 
 
-def after(state: TopState, *keys: str, seen: Seen = MEMBERS) -> TopState:
+def after(state: TopState, *keys: str, seen: Viewport = MEMBERS) -> TopState:
     """Return the state after several keys."""
     for key in keys:
-        state, _ = pressed(state, key, seen)
+        state, _ = handle_key(state, key, seen)
     return state
 
 
-def many(count: int) -> ShownList[TopRow]:
+def many(count: int) -> OutputListing[TopRow]:
     """Return so many serving members."""
     tree = replace(TROUBLED.tree, members=tuple(member(number) for number in range(1, count + 1)))
-    return top_listing(replace(TROUBLED, tree=tree), MEASURED, SortBy.MEMORY)
+    return build_top_listing(replace(TROUBLED, tree=tree), MEASURED, SortBy.MEMORY)
 
 
-def page(listing: ShownList[TopRow], state: TopState, *, width: int = 80, height: int = 24) -> list[str]:
+def page(listing: OutputListing[TopRow], state: TopState, *, width: int = 80, height: int = 24) -> list[str]:
     """Return the lines of a screen, with the selected member between angle brackets."""
-    lines = members_page(listing, state, heading="12:00:00", now=NOW, width=width, height=height, has_colours=True)
+    lines = render_members_page(
+        listing, state, heading="12:00:00", now=NOW, width=width, height=height, has_colours=True
+    )
     assert len(lines) == height
-    assert max(width_of(uncoloured(line)) for line in lines) <= width
-    return [uncoloured(f"<{line}>" if line.startswith("\x1b[7m") else line) for line in lines]
+    assert max(measure_width(strip_colours(line)) for line in lines) <= width
+    return [strip_colours(f"<{line}>" if line.startswith("\x1b[7m") else line) for line in lines]
 
 
 @pytest.mark.parametrize(
@@ -64,70 +66,73 @@ def page(listing: ShownList[TopRow], state: TopState, *, width: int = 80, height
     ],
 )
 def test__selecting(keys: tuple[str, ...], selected: str) -> None:
-    assert after(TopState(), *keys).selected == selected
+    assert after(TopState(), *keys).selected_member == selected
 
 
 def test__selected_member__stays_selected_in_another_order() -> None:
     state = after(TopState(), "down")
     seen = replace(MEMBERS, members=("Worker/3", "Worker/2", "Worker/1"))
-    assert after(state, "m", "up", seen=seen).selected == "Worker/3"
+    assert after(state, "m", "up", seen=seen).selected_member == "Worker/3"
 
 
 @pytest.mark.parametrize(
     ("key", "command"),
-    [("r", Command.RESTART), ("s", Command.STOP), ("a", Command.START), ("d", Command.DRAIN)],
+    [("r", MemberCommand.RESTART), ("s", MemberCommand.STOP), ("a", MemberCommand.START), ("d", MemberCommand.DRAIN)],
 )
-def test__command__is_asked_about_once(key: str, command: Command) -> None:
+def test__command__is_asked_about_once(key: str, command: MemberCommand) -> None:
     asked = after(TopState(), "down", key)
-    assert f"{command} Worker/2?" in last_line(asked, 80)
-    assert pressed(asked, "y", MEMBERS) == (asked, Wish.COMMAND)
+    assert f"{command} Worker/2?" in render_bottom_line(asked, 80)
+    assert handle_key(asked, "y", MEMBERS) == (asked, KeyEffect.COMMAND)
     for other in ("n", "enter", "q", key):
-        assert pressed(asked, other, MEMBERS) == (replace(asked, command=None), Wish.NOTHING)
+        assert handle_key(asked, other, MEMBERS) == (replace(asked, pending_command=None), KeyEffect.NOTHING)
 
 
 def test__question__keeps_its_member_when_that_is_gone() -> None:
     asked = after(TopState(), "down", "s")
-    state, wish = pressed(asked, "y", replace(MEMBERS, members=("Worker/1", "Worker/3")))
-    assert (state.selected, wish) == ("Worker/2", Wish.COMMAND)
+    state, wish = handle_key(asked, "y", replace(MEMBERS, members=("Worker/1", "Worker/3")))
+    assert (state.selected_member, wish) == ("Worker/2", KeyEffect.COMMAND)
 
 
 def test__outcome__stays_until_it_is_settled_and_seen() -> None:
-    state = TopState(message="restart Worker/1: stopping", is_settled=False)
+    state = TopState(message="restart Worker/1: stopping", is_message_final=False)
     assert after(state, "down").message == state.message
-    assert not after(replace(state, is_settled=True), "down").message
+    assert not after(replace(state, is_message_final=True), "down").message
 
 
 def test__q__goes_back_before_it_ends() -> None:
-    assert pressed(TopState(), "q", MEMBERS)[1] is Wish.END
+    assert handle_key(TopState(), "q", MEMBERS)[1] is KeyEffect.QUIT
     for key, opened in (("enter", Page.LOG), ("e", Page.WHY), ("?", Page.HELP), ("h", Page.HELP)):
         state = after(TopState(), key)
         assert state.page is opened
-        assert pressed(state, "q", MEMBERS) == (replace(state, page=Page.MEMBERS, scrolled=None), Wish.NOTHING)
+        assert handle_key(state, "q", MEMBERS) == (
+            replace(state, page=Page.MEMBERS, scroll_position=None),
+            KeyEffect.NOTHING,
+        )
 
 
 def test__no_members__only_the_end_is_left() -> None:
-    nothing = Seen(members=())
+    nothing = Viewport(members=())
     assert after(TopState(), "down", "r", "enter", "e", "end", seen=nothing) == TopState()
-    assert pressed(TopState(), "q", nothing)[1] is Wish.END
+    assert handle_key(TopState(), "q", nothing)[1] is KeyEffect.QUIT
 
 
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (60, 15), (200, 50), (20, 6), (2, 1)])
 @pytest.mark.parametrize("selected", [1, 20, 150, 300])
 def test__selected_member__is_visible_among_300(width: int, height: int, selected: int) -> None:
-    lines = page(many(300), TopState(selected=f"Worker/{selected}"), width=width, height=height)
+    lines = page(many(300), TopState(selected_member=f"Worker/{selected}"), width=width, height=height)
     if height > 1:
         assert sum(line.startswith(f"<Worker/{selected}  "[:width]) for line in lines) == 1
 
 
 def test__members_that_do_not_fit__are_counted() -> None:
-    assert page(many(300), TopState(selected="Worker/150"))[0].endswith(" of 300 members")
+    assert page(many(300), TopState(selected_member="Worker/150"))[0].endswith(" of 300 members")
     assert page(many(3), TopState())[0] == "12:00:00"
 
 
 def test__cause__fits_80_columns_and_the_rest_is_below() -> None:
     failed = member(1, "backing_off", member="Reports/1", pid=None, reason=f"{CAUSE}; exited with code 1; failure 12")
     tree = replace(TROUBLED.tree, members=(failed, member(2)))
-    lines = page(top_listing(replace(TROUBLED, tree=tree), MEASURED), TopState())
+    lines = page(build_top_listing(replace(TROUBLED, tree=tree), MEASURED), TopState())
     (row,) = (line for line in lines if line.startswith("<Reports/1"))
     assert CAUSE in row
     assert "Reports/1 backing off for 9s:" in lines[-3]
@@ -135,23 +140,25 @@ def test__cause__fits_80_columns_and_the_rest_is_below() -> None:
 
 
 def test__last_line__names_the_keys_at_each_width() -> None:
-    assert last_line(TopState(), 80) == (
+    assert render_bottom_line(TopState(), 80) == (
         "↑↓ select  enter log  e why  r restart  s stop  a start  d drain  ? help  q quit"
     )
-    assert last_line(TopState(), 40) == "enter log  r restart  ? help  q quit"
-    assert last_line(TopState(), 12) == "? help  q q…"
+    assert render_bottom_line(TopState(), 40) == "enter log  r restart  ? help  q quit"
+    assert render_bottom_line(TopState(), 12) == "? help  q q…"
 
 
 def test__what_to_do__is_on_the_first_screen_of_an_explanation() -> None:
-    text = rendered(explain_listing(EXPLAINED, width=80), Form.TABLE, width=80, has_colours=False).split("\n")
-    shown = advice_first(text)
+    text = render_listing(
+        build_explain_listing(EXPLAINED, width=80), OutputFormat.TABLE, width=80, has_colours=False
+    ).split("\n")
+    shown = move_advice_to_top(text)
     assert shown.index("what to do") < shown.index("events, the newest first")
     assert sorted(shown) == sorted(text)
     assert "" not in {before for before, line in pairwise(shown) if not line}
 
 
 def test__help__fits_the_usual_terminal() -> None:
-    shown = help_page(TopState(page=Page.HELP), width=80, height=24)
+    shown = render_help_page(TopState(page=Page.HELP), width=80, height=24)
     assert len(shown) == 24
     assert not any("…" in line for line in shown)
 
@@ -159,11 +166,11 @@ def test__help__fits_the_usual_terminal() -> None:
 def test__log__follows_new_lines_until_it_is_scrolled() -> None:
     def shown(state: TopState, count: int, dropped: int = 0) -> list[str]:
         lines = [f"line {number}" for number in range(dropped, count)]
-        seen = Seen(members=(), rows=text_rows(lines, 80, first=dropped), room=3)
-        return text_page("log", state, seen, width=80, height=7)[2:5]
+        seen = Viewport(members=(), rows=wrap_text_rows(lines, 80, first=dropped), page_size=3)
+        return render_text_page("log", state, seen, width=80, height=7)[2:5]
 
-    seen = Seen(members=(), rows=text_rows([f"line {number}" for number in range(10)], 80), room=3)
-    state = TopState(selected="Worker/1", page=Page.LOG)
+    seen = Viewport(members=(), rows=wrap_text_rows([f"line {number}" for number in range(10)], 80), page_size=3)
+    state = TopState(selected_member="Worker/1", page=Page.LOG)
     assert shown(state, 10) == ["line 7", "line 8", "line 9"]
     assert shown(state, 12) == ["line 9", "line 10", "line 11"]
     scrolled = after(state, "up", "page up", seen=seen)
@@ -184,4 +191,4 @@ def test__log__follows_new_lines_until_it_is_scrolled() -> None:
     ],
 )
 def test__long_line__continues_below_in_its_colour(line: str, rows: list[str]) -> None:
-    assert wrapped(line, 4) == rows
+    assert wrap_coloured_line(line, 4) == rows

@@ -12,18 +12,18 @@ from support.listings import listings
 from quaestor_actors.cli.terminal.screen import Screen
 from quaestor_actors.cli.terminal.watch_mode import watch
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.views.listing import Form, ShownList
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 
 APPENDED = Screen(is_terminal=False, width=None, height=None, has_colours=False)
 IN_PLACE = Screen(is_terminal=True, width=80, height=24, has_colours=False)
 PLAN = listings()["plan"]
 
 
-def looks(*outcomes: ShownList[Any] | BaseException) -> Callable[[], ShownList[Any]]:
+def looks(*outcomes: OutputListing[Any] | BaseException) -> Callable[[], OutputListing[Any]]:
     """Return a look with these outcomes, one after the other."""
-    following: Iterator[ShownList[Any] | BaseException] = iter(outcomes)
+    following: Iterator[OutputListing[Any] | BaseException] = iter(outcomes)
 
-    def look() -> ShownList[Any]:
+    def look() -> OutputListing[Any]:
         outcome = next(following)
         if isinstance(outcome, BaseException):
             raise outcome
@@ -32,7 +32,7 @@ def looks(*outcomes: ShownList[Any] | BaseException) -> Callable[[], ShownList[A
     return look
 
 
-def watched(form: Form, screen: Screen, *outcomes: ShownList[Any] | BaseException) -> None:
+def watched(form: OutputFormat, screen: Screen, *outcomes: OutputListing[Any] | BaseException) -> None:
     """Watch until Ctrl+C is among the outcomes."""
     with pytest.raises(KeyboardInterrupt):
         watch(looks(*outcomes, KeyboardInterrupt()), form, interval_s=0.001, screen=lambda: screen)
@@ -40,7 +40,7 @@ def watched(form: Form, screen: Screen, *outcomes: ShownList[Any] | BaseExceptio
 
 def test__outage__and_its_end_are_reported_once(capsys: pytest.CaptureFixture[str]) -> None:
     away = NotRunningError("no cluster is running here")
-    watched(Form.TABLE, APPENDED, PLAN, away, away, PLAN)
+    watched(OutputFormat.TABLE, APPENDED, PLAN, away, away, PLAN)
     captured = capsys.readouterr()
     assert captured.out.count("replace  Worker/1") == 2
     said = [line.partition(" ")[2] for line in captured.err.splitlines()]
@@ -48,7 +48,7 @@ def test__outage__and_its_end_are_reported_once(capsys: pytest.CaptureFixture[st
 
 
 def test__outage__in_place__keeps_the_last_answer_below_a_message(capsys: pytest.CaptureFixture[str]) -> None:
-    watched(Form.TABLE, IN_PLACE, PLAN, NotRunningError("no cluster is running here"))
+    watched(OutputFormat.TABLE, IN_PLACE, PLAN, NotRunningError("no cluster is running here"))
     frames = capsys.readouterr().out.split("\x1b[H")
     assert "this is the last answer: no cluster is running here" in frames[-2].splitlines()[0]
     assert "replace  Worker/1" in frames[-2]
@@ -56,14 +56,14 @@ def test__outage__in_place__keeps_the_last_answer_below_a_message(capsys: pytest
 
 def test__first_look__fails_like_without_watching() -> None:
     with pytest.raises(NotRunningError):
-        watch(looks(NotRunningError("gone")), Form.TABLE, interval_s=0.001, screen=lambda: APPENDED)
+        watch(looks(NotRunningError("gone")), OutputFormat.TABLE, interval_s=0.001, screen=lambda: APPENDED)
 
 
 def test__machine_forms__are_concatenated(capsys: pytest.CaptureFixture[str]) -> None:
-    watched(Form.JSON, IN_PLACE, PLAN, PLAN)
+    watched(OutputFormat.JSON, IN_PLACE, PLAN, PLAN)
     assert [json.loads(line)["cluster"] for line in capsys.readouterr().out.splitlines()] == ["demo", "demo"]
-    watched(Form.TSV, APPENDED, PLAN, PLAN)
+    watched(OutputFormat.TSV, APPENDED, PLAN, PLAN)
     first, second = capsys.readouterr().out.rstrip("\n").split("\n\n")
     assert first == second
-    watched(Form.YAML, APPENDED, PLAN, PLAN)
+    watched(OutputFormat.YAML, APPENDED, PLAN, PLAN)
     assert capsys.readouterr().out.count("---\n") == 2

@@ -7,13 +7,13 @@ import pytest
 from quaestor_actors.core.access.api_access import (
     ApiToken,
     Permission,
+    build_api_token,
+    derive_cookie_token,
+    find_matching_token,
     find_unknown_agents,
-    holder_of,
     may_select,
     narrow_selectors,
-    own_token,
-    token_of,
-    tokens_in,
+    parse_tokens,
 )
 
 SECRET = "0123456789abcdef0123"  # noqa: S105 - of this test alone
@@ -25,18 +25,18 @@ Grafana Read {SECRET}b
 web-team operate {SECRET}c Worker Prices
 """
 NO_NAMES = ("//", ";", "--", "-Pay", "!Pay", "*", "Pay*", "Pay/1", "Pay,", "Pay#", "(or", "NOT", "except", "a\u200b")
-LIMITED = token_of("web-team", SECRET, Permission.OPERATE, ["Worker", "Prices"])
+LIMITED = build_api_token("web-team", SECRET, Permission.OPERATE, ["Worker", "Prices"])
 
 
 @pytest.mark.parametrize("sign", ["\f", "\u2028", "\x85"])
 def test__comment__lasts_to_the_end_of_its_line(sign: str) -> None:
-    assert not tokens_in(f"# retired:{sign}old operate {SECRET}\n".encode())
+    assert not parse_tokens(f"# retired:{sign}old operate {SECRET}\n".encode())
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])
 def test__file__is_read_as_people_save_it(encoding: str, line_end: str) -> None:
-    bot, grafana, team = tokens_in(FILE.replace("\n", line_end).encode(encoding))
+    bot, grafana, team = parse_tokens(FILE.replace("\n", line_end).encode(encoding))
     assert (bot.name, bot.permission, bot.agents) == ("deploy-bot", Permission.OPERATE, ())
     assert (grafana.name, grafana.permission) == ("Grafana", Permission.READ)
     assert team.agents == ("Worker", "Prices")
@@ -55,25 +55,25 @@ def test__file__is_read_as_people_save_it(encoding: str, line_end: str) -> None:
 )
 def test__wrong_line__is_named_without_the_token(line: str, why: str) -> None:
     with pytest.raises(ValueError, match=why) as caught:
-        tokens_in(f"a read {SECRET}x\n{line}\n".encode())
+        parse_tokens(f"a read {SECRET}x\n{line}\n".encode())
     assert SECRET not in str(caught.value)
 
 
 def test__file_that_is_no_text__is_named() -> None:
     with pytest.raises(ValueError, match="not text"):
-        tokens_in(b"bot read \xff\xfe\xff")
+        parse_tokens(b"bot read \xff\xfe\xff")
 
 
 def test__shown_token__gives_its_holder_and_no_other() -> None:
-    tokens = tokens_in(FILE.encode())
-    found = holder_of(tokens, f"{SECRET}b")
+    tokens = parse_tokens(FILE.encode())
+    found = find_matching_token(tokens, f"{SECRET}b")
     assert isinstance(found, ApiToken)
     assert found.name == "Grafana"
-    assert [holder_of(tokens, each) for each in ("", SECRET, f"{SECRET}b ", f"{SECRET}\udcff")] == [None] * 4
+    assert [find_matching_token(tokens, each) for each in ("", SECRET, f"{SECRET}b ", f"{SECRET}\udcff")] == [None] * 4
 
 
 def test__own_token__follows_from_the_cookie_alone() -> None:
-    assert own_token(b"a" * 32) == own_token(b"a" * 32) != own_token(b"b" * 32)
+    assert derive_cookie_token(b"a" * 32) == derive_cookie_token(b"a" * 32) != derive_cookie_token(b"b" * 32)
 
 
 @pytest.mark.parametrize(
@@ -86,9 +86,9 @@ def test__own_token__follows_from_the_cookie_alone() -> None:
     ],
 )
 def test__words_after_a_token__are_agents_until_a_comment(rest: str, agents: tuple[str, ...]) -> None:
-    (token,) = tokens_in(f"team read #{SECRET}#x {rest}".encode())
+    (token,) = parse_tokens(f"team read #{SECRET}#x {rest}".encode())
     assert token.agents == agents
-    assert holder_of([token], f"#{SECRET}#x") is token
+    assert find_matching_token([token], f"#{SECRET}#x") is token
 
 
 def test__agent_that_is_not_configured__is_named_with_a_remedy_but_no_token() -> None:
@@ -121,7 +121,7 @@ def test__name_with_an_at_sign__is_another_agent_on_one_machine() -> None:
 )
 def test__all__means_the_agents_of_a_limited_token(selectors: tuple[str, ...], narrowed: tuple[str, ...]) -> None:
     agents = {None: ["Billing", "Worker", "Worker2", "all", "Billing@a3"], "a4": ["Billing", "Worker"]}
-    token = token_of("team", SECRET, Permission.OPERATE, ["worker", "Absent", "all", "Billing@a3"])
+    token = build_api_token("team", SECRET, Permission.OPERATE, ["worker", "Absent", "all", "Billing@a3"])
     assert narrow_selectors(token, selectors, ["a3", "a4"], agents.__getitem__) == narrowed
-    unlimited = token_of("bot", SECRET, Permission.READ)
+    unlimited = build_api_token("bot", SECRET, Permission.READ)
     assert narrow_selectors(unlimited, selectors, ["a3", "a4"], agents.__getitem__) == selectors

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.access.limited_answers import HIDDEN, AnswerFilter
+from quaestor_actors.core.access.limited_answers import HIDDEN_PLACEHOLDER, AnswerFilter
 
 NAMES = frozenset({"Web", "Web-Admin", "We", "Pay roll", "serving", "2026"})
 
@@ -28,11 +28,11 @@ def test__fields_without_a_rule__are_emptied() -> None:
     ("text", "shown"),
     [
         ("Web/1 and Web-1.log are in Webshop", "Web/1 and Web-1.log are in Webshop"),
-        ("Web waits: Web-Admin/1: salary\nof employee 7", f"Web waits: {HIDDEN}"),
-        ("agent We gave up: salary", f"agent {HIDDEN}"),
+        ("Web waits: Web-Admin/1: salary\nof employee 7", f"Web waits: {HIDDEN_PLACEHOLDER}"),
+        ("agent We gave up: salary", f"agent {HIDDEN_PLACEHOLDER}"),
         ("the cluster 'We' has no member Web/9", "the cluster 'We' has no member Web/9"),
-        ("see agent/Pay roll", f"see agent/{HIDDEN}"),
-        ("port 80 is taken by pid 7 (payroll)", f"port 80 is taken by {HIDDEN}"),
+        ("see agent/Pay roll", f"see agent/{HIDDEN_PLACEHOLDER}"),
+        ("port 80 is taken by pid 7 (payroll)", f"port 80 is taken by {HIDDEN_PLACEHOLDER}"),
     ],
 )
 def test__text_of_an_own_member__ends_at_another_agent(text: str, shown: str) -> None:
@@ -49,7 +49,7 @@ def test__own_output__stays_as_it_is() -> None:
 @pytest.mark.parametrize(("reason", "is_shown"), [("Web/1: exited", True), ("We/1: salary", False), ("salary", False)])
 def test__failed_change__has_its_reason_only_for_the_agent_that_failed(reason: str, *, is_shown: bool) -> None:
     (found,) = limit("status", {"change": {"number": 2, "reason": reason, "differs": f"2 failed: {reason}"}})
-    texts = (reason, f"2 failed: {reason}") if is_shown else (HIDDEN, HIDDEN)
+    texts = (reason, f"2 failed: {reason}") if is_shown else (HIDDEN_PLACEHOLDER, HIDDEN_PLACEHOLDER)
     assert found["change"] == {"number": 2, "reason": texts[0], "differs": texts[1]}
 
 

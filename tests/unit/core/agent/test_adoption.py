@@ -8,13 +8,15 @@ from types import MappingProxyType
 import pytest
 
 from quaestor_actors.core.agent.adoption import AdoptionPlan, FoundProcess, plan_adoption
-from quaestor_actors.core.agent.state import Group
-from quaestor_actors.core.member.state import Member, MemberRules, MemberState
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member.state import MemberRules, MemberState, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 
 NOTED = ProcessId(pid=10, start_ticks=1)
 OTHER = ProcessId(pid=11, start_ticks=2)
-SERVING = Member(member_id="W/1", state=MemberState.SERVING, incarnation=3, process=NOTED, port=5161, fingerprint="a")
+SERVING = SupervisedMember(
+    member_id="W/1", state=MemberState.SERVING, incarnation=3, process=NOTED, port=5161, fingerprint="a"
+)
 WANTED = {"W/1": "now"}
 
 
@@ -22,15 +24,17 @@ def found(incarnation: int, process: ProcessId) -> FoundProcess:
     return FoundProcess(member_id="W/1", incarnation=incarnation, port=5161, process=process)
 
 
-def adopted(*members: Member, alive: tuple[str, ...] = (), processes: tuple[FoundProcess, ...] = ()) -> AdoptionPlan:
-    known = Group(members=MappingProxyType({member.member_id: member for member in members}))
-    return plan_adoption(known, WANTED, alive=alive, found=processes, now=100.0, rules=MemberRules())
+def adopted(
+    *members: SupervisedMember, alive: tuple[str, ...] = (), processes: tuple[FoundProcess, ...] = ()
+) -> AdoptionPlan:
+    known = AgentState(members=MappingProxyType({member.member_id: member for member in members}))
+    return plan_adoption(known, WANTED, alive_members=alive, found_processes=processes, now=100.0, rules=MemberRules())
 
 
 def test__noted_process_alive__is_taken_over_as_noted() -> None:
     result = adopted(SERVING, alive=("W/1",), processes=(found(3, NOTED),))
     assert result.group.members["W/1"] == SERVING
-    assert result.group.configured == WANTED
+    assert result.group.configured_fingerprints == WANTED
     assert result.duplicates == ()
 
 
@@ -72,9 +76,9 @@ def test__noted_process_alive__without_its_mark__nothing_is_a_duplicate() -> Non
 
 
 def test__member_was_forgotten__what_it_has_left_is_not_taken_for_it() -> None:
-    known = Group(retired=MappingProxyType({"W/9": 4}))
+    known = AgentState(retired_incarnations=MappingProxyType({"W/9": 4}))
     left = replace(found(4, OTHER), member_id="W/9")
-    result = plan_adoption(known, WANTED, alive=(), found=[left], now=100.0, rules=MemberRules())
+    result = plan_adoption(known, WANTED, alive_members=(), found_processes=[left], now=100.0, rules=MemberRules())
     assert ("W/9" in result.group.members, result.duplicates) == (False, ())
 
 
@@ -82,7 +86,7 @@ def test__process_of_nobody_configured__is_known_so_that_it_can_be_ended() -> No
     nobody = replace(found(1, OTHER), member_id="W/9")
     result = adopted(SERVING, alive=("W/1",), processes=(nobody,))
     assert result.group.members["W/9"].process == OTHER
-    assert "W/9" not in result.group.configured
+    assert "W/9" not in result.group.configured_fingerprints
 
 
 def test__noted_process_gone__is_left_to_the_resumption() -> None:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import Phase, StartAll
-from quaestor_actors.core.member.state import Member, MemberRules, MemberState
+from quaestor_actors.core.agent.state import AgentPhase, StartAll
+from quaestor_actors.core.member.state import MemberRules, MemberState, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition
@@ -18,10 +18,10 @@ from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.cluster_agents import (
     AgentReport,
     AgentReported,
+    AllowAgentStart,
     ClusterReconfigured,
-    EndCluster,
-    OpenGate,
-    StartAgentAfresh,
+    RestartAgent,
+    StopWholeCluster,
 )
 
 STARTED, SERVING, COMPLETED = Condition
@@ -39,7 +39,7 @@ class Story:
     """Passes the reports of agents on, and remembers the effects of the last one."""
 
     def __init__(self, spec: ClusterSpec) -> None:
-        self.cluster = cluster_agents.create(spec)
+        self.cluster = cluster_agents.create_cluster_agents(spec)
         self.now = 100.0
         self.effects: tuple[cluster_agents.Effect, ...] = ()
 
@@ -48,137 +48,145 @@ class Story:
         self.cluster, self.effects = cluster_agents.decide(self.cluster, event, self.now)
         return self
 
-    def reached(self, name: str, *conditions: Condition) -> Story:
+    def met_conditions(self, name: str, *conditions: Condition) -> Story:
         return self.tell(
-            AgentReported(agent=name, report=AgentReport(phase=Phase.RUNNING, reached=frozenset(conditions)))
+            AgentReported(
+                agent=name, report=AgentReport(phase=AgentPhase.RUNNING, met_conditions=frozenset(conditions))
+            )
         )
 
-    def phase(self, name: str, phase: Phase, *, after_s: float = 0.0) -> Story:
+    def phase(self, name: str, phase: AgentPhase, *, after_s: float = 0.0) -> Story:
         return self.tell(AgentReported(agent=name, report=AgentReport(phase=phase, reason="why")), after_s=after_s)
 
     @property
     def afresh(self) -> list[str]:
-        return [effect.agent for effect in self.effects if isinstance(effect, StartAgentAfresh)]
+        return [effect.agent for effect in self.effects if isinstance(effect, RestartAgent)]
 
 
 # Gates
 
 
 def test__gate__no_dependencies__is_open_from_the_start() -> None:
-    assert [each.open for each in cluster_agents.create(THREE).agents.values()] == [True] * 3
+    assert [each.may_start for each in cluster_agents.create_cluster_agents(THREE).agents.values()] == [True] * 3
 
 
 @pytest.mark.parametrize("condition", Condition)
 def test__gate__condition_reached__opens_once(condition: Condition) -> None:
     story = Story(replace(THREE, agents=(agent("A"), agent("B", ("A", condition)))))
-    assert cluster_agents.unmet_dependencies(story.cluster, "B") == [f"A ({condition.value})"]
-    assert story.reached("A", *(set(Condition) - {condition})).effects == ()
-    assert story.reached("A", condition).effects == (OpenGate(agent="B"),)
-    assert story.reached("A").reached("A", condition).effects == ()
+    assert cluster_agents.list_unmet_dependencies(story.cluster, "B") == [f"A ({condition.value})"]
+    assert story.met_conditions("A", *(set(Condition) - {condition})).effects == ()
+    assert story.met_conditions("A", condition).effects == (AllowAgentStart(agent="B"),)
+    assert story.met_conditions("A").met_conditions("A", condition).effects == ()
 
 
 def test__gate__several_dependencies__waits_for_all() -> None:
     story = Story(replace(THREE, agents=(agent("A"), agent("B"), agent("C", ("A", SERVING), ("B", STARTED)))))
-    assert story.reached("A", SERVING).effects == ()
-    assert cluster_agents.unmet_dependencies(story.cluster, "C") == ["B (started)"]
-    assert story.reached("B", STARTED).effects == (OpenGate(agent="C"),)
+    assert story.met_conditions("A", SERVING).effects == ()
+    assert cluster_agents.list_unmet_dependencies(story.cluster, "C") == ["B (started)"]
+    assert story.met_conditions("B", STARTED).effects == (AllowAgentStart(agent="C"),)
 
 
 def test__gate__dependency_is_no_longer_configured__opens() -> None:
     gated = agent("B", ("A", SERVING))
     story = Story(replace(THREE, agents=(agent("A"), gated)))
-    assert story.tell(ClusterReconfigured(spec=replace(THREE, agents=(gated,)))).effects == (OpenGate(agent="B"),)
+    assert story.tell(ClusterReconfigured(spec=replace(THREE, agents=(gated,)))).effects == (
+        AllowAgentStart(agent="B"),
+    )
 
 
 def test__gate__new_dependency_of_an_open_agent__leaves_it_open() -> None:
     story = Story(THREE)
     story.tell(ClusterReconfigured(spec=replace(THREE, agents=(agent("A"), agent("B", ("A", SERVING))))))
-    assert story.cluster.agents["B"].open
+    assert story.cluster.agents["B"].may_start
 
 
 def test__gate__while_the_cluster_ends__stays_closed() -> None:
     essential = replace(agent("C"), essential=True)
     story = Story(replace(THREE, agents=(agent("A"), agent("B", ("A", COMPLETED)), essential)))
-    assert story.phase("C", Phase.GAVE_UP).reached("A", COMPLETED).effects == ()
+    assert story.phase("C", AgentPhase.GAVE_UP).met_conditions("A", COMPLETED).effects == ()
 
 
 def test__report__of_an_unknown_agent__changes_nothing() -> None:
     story = Story(THREE)
     before = story.cluster
-    assert story.phase("X", Phase.GAVE_UP).cluster == before
+    assert story.phase("X", AgentPhase.GAVE_UP).cluster == before
 
 
 # The report of an agent
 
 
-def report(*members: Member, phase: Phase = Phase.RUNNING) -> AgentReport:
-    state = group.create({each.member_id: "f1" for each in members})
-    return cluster_agents.report_of(replace(state, phase=phase, members={each.member_id: each for each in members}))
+def report(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING) -> AgentReport:
+    state = group.create_group({each.member_id: "f1" for each in members})
+    return cluster_agents.build_agent_report(
+        replace(state, phase=phase, members={each.member_id: each for each in members})
+    )
 
 
 UP = {"process": ProcessId(pid=1, start_ticks=1)}
-SERVES = Member(member_id="W/1", state=MemberState.SERVING, process=UP["process"])
-STARTS = Member(member_id="W/2", state=MemberState.STARTING, process=UP["process"])
-DONE = Member(member_id="W/3", state=MemberState.STOPPED, completed=True, wanted=False)
+SERVES = SupervisedMember(member_id="W/1", state=MemberState.SERVING, process=UP["process"])
+STARTS = SupervisedMember(member_id="W/2", state=MemberState.STARTING, process=UP["process"])
+DONE = SupervisedMember(member_id="W/3", state=MemberState.STOPPED, completed=True, wanted=False)
 
 
 def test__report_of__group__all_members_must_have_reached_it() -> None:
-    assert report(SERVES).reached == {STARTED, SERVING}
-    assert report(SERVES, STARTS).reached == {STARTED}
-    assert report(SERVES, DONE).reached == {STARTED}
-    assert report(DONE).reached == {STARTED, COMPLETED}
-    assert report(replace(DONE, completed=False)).reached == frozenset()
+    assert report(SERVES).met_conditions == {STARTED, SERVING}
+    assert report(SERVES, STARTS).met_conditions == {STARTED}
+    assert report(SERVES, DONE).met_conditions == {STARTED}
+    assert report(DONE).met_conditions == {STARTED, COMPLETED}
+    assert report(replace(DONE, completed=False)).met_conditions == frozenset()
 
 
 def test__report_of__foreign_process_of_another_user__has_started() -> None:
-    assert STARTED in report(replace(SERVES, process=None, foreign=True)).reached
+    assert STARTED in report(replace(SERVES, process=None, foreign=True)).met_conditions
 
 
 def test__report_of__waiting_group__has_reached_nothing() -> None:
-    assert report(SERVES, phase=Phase.WAITING).reached == frozenset()
+    assert report(SERVES, phase=AgentPhase.WAITING).met_conditions == frozenset()
 
 
 def test__report_of__group_that_gave_up__carries_its_reason() -> None:
-    state = group.decide(group.create({"W/1": "f1"}), [StartAll()], 0.0, MemberRules(), 0.5)[0]
-    found = cluster_agents.report_of(replace(state, phase=Phase.GAVE_UP, reason="too many restarts"))
-    assert (found.phase, found.reason) == (Phase.GAVE_UP, "too many restarts")
+    state = group.decide_group(group.create_group({"W/1": "f1"}), [StartAll()], 0.0, MemberRules(), 0.5)[0]
+    found = cluster_agents.build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
+    assert (found.phase, found.reason) == (AgentPhase.GAVE_UP, "too many restarts")
 
 
 # Agents that gave up
 
 
 def test__gave_up__essential_agent__ends_the_cluster_as_failed() -> None:
-    story = Story(replace(THREE, agents=(agent("A"), replace(agent("B"), essential=True)))).phase("B", Phase.GAVE_UP)
-    assert story.effects == (EndCluster(reason="the essential agent B gave up: why", failed=True),)
-    assert story.phase("A", Phase.GAVE_UP).effects == ()
+    story = Story(replace(THREE, agents=(agent("A"), replace(agent("B"), essential=True)))).phase(
+        "B", AgentPhase.GAVE_UP
+    )
+    assert story.effects == (StopWholeCluster(reason="the essential agent B gave up: why", is_failure=True),)
+    assert story.phase("A", AgentPhase.GAVE_UP).effects == ()
 
 
 def test__gave_up__no_intensity__stays_failed() -> None:
-    assert Story(replace(THREE, intensity=Intensity(limit=0, period_s=60))).phase("A", Phase.GAVE_UP).effects == ()
+    assert Story(replace(THREE, intensity=Intensity(limit=0, period_s=60))).phase("A", AgentPhase.GAVE_UP).effects == ()
 
 
 def test__gave_up__reported_again__counts_once() -> None:
-    story = Story(THREE).phase("A", Phase.GAVE_UP)
-    assert story.effects == (StartAgentAfresh(agent="A", reason="agent A gave up and is started afresh: why"),)
-    assert story.phase("A", Phase.GAVE_UP).effects == ()
+    story = Story(THREE).phase("A", AgentPhase.GAVE_UP)
+    assert story.effects == (RestartAgent(agent="A", reason="agent A gave up and is started afresh: why"),)
+    assert story.phase("A", AgentPhase.GAVE_UP).effects == ()
 
 
 def test__gave_up__more_often_than_the_intensity_allows__stays_failed_until_the_window_slides() -> None:
-    story = Story(THREE).phase("A", Phase.GAVE_UP).phase("A", Phase.RUNNING)
-    assert story.phase("A", Phase.GAVE_UP, after_s=59).afresh == []
-    assert story.phase("A", Phase.RUNNING).phase("A", Phase.GAVE_UP, after_s=61).afresh == ["A"]
+    story = Story(THREE).phase("A", AgentPhase.GAVE_UP).phase("A", AgentPhase.RUNNING)
+    assert story.phase("A", AgentPhase.GAVE_UP, after_s=59).afresh == []
+    assert story.phase("A", AgentPhase.RUNNING).phase("A", AgentPhase.GAVE_UP, after_s=61).afresh == ["A"]
 
 
 def test__gave_up__one_for_one__leaves_other_agents_alone() -> None:
-    assert Story(THREE).phase("B", Phase.GAVE_UP).afresh == ["B"]
+    assert Story(THREE).phase("B", AgentPhase.GAVE_UP).afresh == ["B"]
 
 
 def test__gave_up__one_for_all__all_agents_start_afresh() -> None:
-    assert Story(replace(THREE, strategy=Strategy.ONE_FOR_ALL)).phase("B", Phase.GAVE_UP).afresh == ["B", "A", "C"]
+    assert Story(replace(THREE, strategy=Strategy.ONE_FOR_ALL)).phase("B", AgentPhase.GAVE_UP).afresh == ["B", "A", "C"]
 
 
 def test__gave_up__rest_for_one__later_agents_start_afresh() -> None:
-    assert Story(replace(THREE, strategy=Strategy.REST_FOR_ONE)).phase("B", Phase.GAVE_UP).afresh == ["B", "C"]
+    assert Story(replace(THREE, strategy=Strategy.REST_FOR_ONE)).phase("B", AgentPhase.GAVE_UP).afresh == ["B", "C"]
 
 
 # Auto shutdown
@@ -193,24 +201,24 @@ OVER = "auto shutdown: agent {} is done (why)"
 
 
 def test__done__any_significant__ends_the_cluster_in_order() -> None:
-    story = significant(AutoShutdown.ANY_SIGNIFICANT).phase("A", Phase.DONE)
-    assert story.effects == (EndCluster(reason=OVER.format("A"), failed=False),)
-    assert story.phase("B", Phase.DONE).effects == ()
+    story = significant(AutoShutdown.ANY_SIGNIFICANT).phase("A", AgentPhase.DONE)
+    assert story.effects == (StopWholeCluster(reason=OVER.format("A"), is_failure=False),)
+    assert story.phase("B", AgentPhase.DONE).effects == ()
 
 
 def test__done__all_significant__ends_the_cluster_with_the_last() -> None:
     story = significant(AutoShutdown.ALL_SIGNIFICANT)
-    assert story.phase("A", Phase.DONE).effects == ()
-    assert story.phase("B", Phase.DONE).effects == (EndCluster(reason=OVER.format("B"), failed=False),)
+    assert story.phase("A", AgentPhase.DONE).effects == ()
+    assert story.phase("B", AgentPhase.DONE).effects == (StopWholeCluster(reason=OVER.format("B"), is_failure=False),)
 
 
 @pytest.mark.parametrize("auto_shutdown", AutoShutdown)
 def test__done__agent_that_is_not_significant__ends_nothing(auto_shutdown: AutoShutdown) -> None:
-    assert significant(auto_shutdown).phase("C", Phase.DONE).effects == ()
+    assert significant(auto_shutdown).phase("C", AgentPhase.DONE).effects == ()
 
 
 def test__done__never__ends_nothing() -> None:
-    assert significant(AutoShutdown.NEVER).phase("A", Phase.DONE).phase("B", Phase.DONE).effects == ()
+    assert significant(AutoShutdown.NEVER).phase("A", AgentPhase.DONE).phase("B", AgentPhase.DONE).effects == ()
 
 
 # Order of the stop
@@ -218,16 +226,20 @@ def test__done__never__ends_nothing() -> None:
 
 def test__stop_ranks__dependent_agents_stop_first() -> None:
     agents = (agent("A"), agent("B", ("A", SERVING)), agent("C", ("B", SERVING)), agent("D", ("A", SERVING)))
-    assert cluster_agents.stop_ranks(agents) == {"A": 2, "B": 1, "C": 0, "D": 1}
+    assert cluster_agents.compute_stop_ranks(agents) == {"A": 2, "B": 1, "C": 0, "D": 1}
 
 
 def test__stop_ranks__each_agent_needs_all_before_it__takes_each_one_once() -> None:
     agents = [agent(f"A{number}", *((f"A{each}", SERVING) for each in range(number))) for number in range(100)]
-    assert list(cluster_agents.stop_ranks(agents).values()) == list(range(100))[::-1]
+    assert list(cluster_agents.compute_stop_ranks(agents).values()) == list(range(100))[::-1]
 
 
 def test__stop_ranks__no_dependencies__all_at_once() -> None:
-    assert cluster_agents.stop_ranks([agent("A"), agent("B"), agent("C", ("X", SERVING))]) == {"A": 0, "B": 0, "C": 0}
+    assert cluster_agents.compute_stop_ranks([agent("A"), agent("B"), agent("C", ("X", SERVING))]) == {
+        "A": 0,
+        "B": 0,
+        "C": 0,
+    }
 
 
 # docs/development.md

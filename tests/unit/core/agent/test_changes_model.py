@@ -8,8 +8,15 @@ import pytest
 from support.profiles import examples
 from unit.core.agent.test_group_model import NAMES, GroupMachine
 
-from quaestor_actors.core.agent.state import MemberFact
-from quaestor_actors.core.member.state import LIVE, Health, MemberRules, MemberState, ProcessExited, beside
+from quaestor_actors.core.agent.state import MemberFactReported
+from quaestor_actors.core.member.state import (
+    LIVE_STATES,
+    Health,
+    MemberRules,
+    MemberState,
+    ProcessExited,
+    to_successor_id,
+)
 from quaestor_actors.core.restart import Backoff
 
 STEPS = 40
@@ -25,7 +32,7 @@ class Walk:
         rules = MemberRules(
             drain_s=random.choice([0.0, 3.0]),
             startup_retries=5,
-            probed=random.random() < 0.8,
+            has_health_check=random.random() < 0.8,
             backoff=Backoff(stable_s=20.0),
             start_concurrency=random.choice([None, 1, 2]),
             max_unavailable=random.choice([1, 2]),
@@ -57,7 +64,7 @@ class Walk:
         if live := sorted(set(self.agent.live) - unanswered):
             name = self.random.choice([*live, *(each for each in live if each not in NAMES)])
             fact = ProcessExited(incarnation=self.agent.ends(name), reason="exited")
-            self.agent.feed(MemberFact(member_id=name, fact=fact))
+            self.agent.feed(MemberFactReported(member_id=name, fact=fact))
 
     def verdict(self) -> None:
         if checkable := self.agent.checkable():
@@ -86,8 +93,8 @@ class Walk:
         self.agent.every_waiting_state_has_a_deadline()
         self.agent.a_member_at_rest_has_no_process_and_did_not_fail_by_being_stopped()
         self.agent.everything_has_a_reason()
-        both = [each for each in self.agent.group.everyone if each.member_id in {"W/1", beside("W/1")}]
-        numbers = [each.incarnation for each in both if each.state in LIVE and not each.foreign]
+        both = [each for each in self.agent.group.all_processes if each.member_id in {"W/1", to_successor_id("W/1")}]
+        numbers = [each.incarnation for each in both if each.state in LIVE_STATES and not each.foreign]
         assert len(numbers) == len(set(numbers)), "two processes of a member have one number"
 
 

@@ -12,16 +12,23 @@ from hypothesis import strategies as st
 from support.profiles import examples
 
 from quaestor_actors.core.agent import failing_calls
-from quaestor_actors.core.agent.failing_calls import FEW_CALLS_WAIT_S, LOOK_EVERY_S, Look, Version, Watch, Watched
+from quaestor_actors.core.agent.failing_calls import (
+    CALL_POLL_INTERVAL_S,
+    FEW_CALLS_WAIT_S,
+    CallCountSnapshot,
+    CallMonitorState,
+    LocationVersion,
+    WatchedLocation,
+)
 from quaestor_actors.core.agent.trial import Trial
-from quaestor_actors.core.balancing.ejection import Calls
-from quaestor_actors.core.member.state import Member, MemberState
+from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.member.state import MemberState, SupervisedMember
 from quaestor_actors.core.offer_question import CountedCalls
 from quaestor_actors.core.process_id import ProcessId
 
-OLD = Watched(("Web", "old:1"), Version.OLD, "Web/2", 1)
-NEW = Watched(("Web", "new:1"), Version.NEW, "Web/1", 2)
-GOOD, BAD = Calls(50, 0), Calls(50, 50)
+OLD = WatchedLocation(("Web", "old:1"), LocationVersion.OLD, "Web/2", 1)
+NEW = WatchedLocation(("Web", "new:1"), LocationVersion.NEW, "Web/1", 2)
+GOOD, BAD = CallCounts(50, 0), CallCounts(50, 50)
 
 
 class Balancers:
@@ -29,19 +36,19 @@ class Balancers:
 
     def __init__(self, *sources: str, is_from_server: bool = False) -> None:
         self.sources = sources or ("a1",)
-        self.totals = defaultdict[tuple[str, str], Calls](Calls)
-        self.watch, self.now = Watch(), 100.0
+        self.totals = defaultdict[tuple[str, str], CallCounts](CallCounts)
+        self.watch, self.now = CallMonitorState(), 100.0
         self.failure = ""
         self.has_affinity = False
         self._is_from_server = is_from_server
         self.look()
 
-    def add(self, source: str, *, old: Calls, new: Calls) -> None:
+    def add(self, source: str, *, old: CallCounts, new: CallCounts) -> None:
         for address, calls in (("old:1", old), ("new:1", new)):
-            self.totals[source, address] = self.totals[source, address].plus(calls)
+            self.totals[source, address] = self.totals[source, address].add(calls)
 
-    def look(self, new: Watched = NEW, *, ejected: tuple[str, ...] = ()) -> None:
-        self.now += LOOK_EVERY_S
+    def look(self, new: WatchedLocation = NEW, *, ejected: tuple[str, ...] = ()) -> None:
+        self.now += CALL_POLL_INTERVAL_S
         counted = tuple(
             CountedCalls(
                 service="Web",
@@ -55,11 +62,11 @@ class Balancers:
             for source in self.sources
             for address in ("old:1", "new:1")
         )
-        look = Look(watched=(OLD, new), counted=counted)
-        self.watch, failures = failing_calls.judge(self.watch, look, self.now, has_stopped_old=False)
+        look = CallCountSnapshot(watched_locations=(OLD, new), call_counts=counted)
+        self.watch, failures = failing_calls.judge_calls(self.watch, look, self.now, has_stopped_old=False)
         self.failure = self.failure or failures.get(new, "")
 
-    def run(self, looks: int, *, old: Calls = GOOD, new: Calls = GOOD) -> None:
+    def run(self, looks: int, *, old: CallCounts = GOOD, new: CallCounts = GOOD) -> None:
         for _ in range(looks):
             for source in self.sources:
                 self.add(source, old=old, new=new)
@@ -80,7 +87,7 @@ def test__two_hosts__each_call_counts_once(calls: int, *, is_from_server: bool) 
 
 def test__balancer_that_was_silent__brings_no_earlier_calls() -> None:
     balancers = Balancers("a1")
-    balancers.add("a2", old=Calls(900, 0), new=Calls(900, 900))
+    balancers.add("a2", old=CallCounts(900, 0), new=CallCounts(900, 900))
     balancers.sources = ("a1", "a2")
     balancers.run(1)
     assert not balancers.has_doubt
@@ -97,56 +104,56 @@ def test__balancer_that_restarts__takes_no_calls_away() -> None:
 
 def test__doubt_without_enough_calls__holds_the_change_up_only_for_a_while() -> None:
     balancers = Balancers()
-    balancers.run(1, old=Calls(4, 0), new=Calls(4, 4))
+    balancers.run(1, old=CallCounts(4, 0), new=CallCounts(4, 4))
     assert balancers.has_doubt
-    balancers.run(round(FEW_CALLS_WAIT_S / LOOK_EVERY_S), old=Calls(), new=Calls())
+    balancers.run(round(FEW_CALLS_WAIT_S / CALL_POLL_INTERVAL_S), old=CallCounts(), new=CallCounts())
     assert (balancers.has_doubt, balancers.failure) == (False, "")
 
 
 def test__good_hours_of_a_canary__do_not_hide_its_failures() -> None:
     balancers = Balancers()
-    balancers.run(1, old=Calls(10**6, 0), new=Calls(10**6, 0))
-    balancers.run(10, new=Calls(50, 15))
+    balancers.run(1, old=CallCounts(10**6, 0), new=CallCounts(10**6, 0))
+    balancers.run(10, new=CallCounts(50, 15))
     assert balancers.failure
 
 
 def test__shared_port__the_agent_waits_for_calls_of_the_first_new_process_alone() -> None:
     balancers = Balancers()
     doubts = []
-    for version in (Version.BOTH, Version.NEW_SOON, Version.NEW):
+    for version in (LocationVersion.BOTH, LocationVersion.NEW_SOON, LocationVersion.NEW):
         balancers.add("a1", old=GOOD, new=GOOD)
         balancers.look(NEW._replace(version=version))
         doubts.append(balancers.has_doubt)
     assert doubts == [False, True, True]
     balancers.run(2)
-    balancers.look(NEW._replace(version=Version.NEW_SOON, incarnation=3))
+    balancers.look(NEW._replace(version=LocationVersion.NEW_SOON, incarnation=3))
     assert not balancers.has_doubt
 
 
 def test__shared_port__an_ejection_that_begins_with_the_successor_is_its_own() -> None:
     balancers = Balancers()
-    balancers.look(NEW._replace(version=Version.BOTH))
-    for version in (Version.BOTH, Version.NEW_SOON, *[Version.NEW] * 14):
-        balancers.add("a1", old=GOOD, new=Calls())
+    balancers.look(NEW._replace(version=LocationVersion.BOTH))
+    for version in (LocationVersion.BOTH, LocationVersion.NEW_SOON, *[LocationVersion.NEW] * 14):
+        balancers.add("a1", old=GOOD, new=CallCounts())
         balancers.look(NEW._replace(version=version), ejected=("new:1",))
     assert balancers.failure
 
 
 def test__looks_of_a_supervisor_are_lost__the_next_one_waits_for_calls_but_not_for_ever() -> None:
     balancers = Balancers()
-    balancers.watch = Watch(is_resumed=True)
-    balancers.run(9, old=Calls(), new=Calls())
+    balancers.watch = CallMonitorState(is_resumed=True)
+    balancers.run(9, old=CallCounts(), new=CallCounts())
     assert balancers.has_doubt
-    balancers.run(2, old=Calls(), new=Calls())
+    balancers.run(2, old=CallCounts(), new=CallCounts())
     assert not balancers.has_doubt
 
 
-@pytest.mark.parametrize("first", [Calls(), Calls(4, 1)], ids=["no calls", "one failure"])
-def test__new_process_with_few_calls_in_a_busy_service__is_waited_for_but_not_for_ever(first: Calls) -> None:
-    for later in (Calls(), Calls(1, 0)):
+@pytest.mark.parametrize("first", [CallCounts(), CallCounts(4, 1)], ids=["no calls", "one failure"])
+def test__new_process_with_few_calls_in_a_busy_service__is_waited_for_but_not_for_ever(first: CallCounts) -> None:
+    for later in (CallCounts(), CallCounts(1, 0)):
         balancers = Balancers()
         balancers.run(1, new=first)
-        balancers.run(10, new=Calls())
+        balancers.run(10, new=CallCounts())
         assert balancers.has_doubt
         balancers.run(16, new=later)
         assert balancers.has_doubt == (not later.ended)
@@ -157,9 +164,9 @@ def test__new_process_with_few_calls_in_a_busy_service__is_waited_for_but_not_fo
 def test__affinity__errors_of_some_sessions_do_not_fail_the_change() -> None:
     balancers = Balancers()
     balancers.has_affinity = True
-    balancers.run(20, new=Calls(50, 25))
+    balancers.run(20, new=CallCounts(50, 25))
     assert (balancers.failure, balancers.has_doubt) == ("", False)
-    balancers.run(100, old=Calls(50, 25), new=BAD)
+    balancers.run(100, old=CallCounts(50, 25), new=BAD)
     assert balancers.failure
 
 
@@ -167,19 +174,19 @@ def test__failures_that_only_the_clients_of_one_host_see__count() -> None:
     balancers = Balancers("a1", "a2", is_from_server=True)
     for _ in range(4):
         balancers.add("a1", old=GOOD, new=GOOD)
-        balancers.add("a2", old=GOOD, new=Calls(100, 50))
+        balancers.add("a2", old=GOOD, new=CallCounts(100, 50))
         balancers.look()
     assert balancers.failure
 
 
 def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_count() -> None:
     balancers = Balancers()
-    balancers.watch = Watch()
-    for version in (Version.BOTH, Version.BOTH, Version.NEW):
+    balancers.watch = CallMonitorState()
+    for version in (LocationVersion.BOTH, LocationVersion.BOTH, LocationVersion.NEW):
         balancers.add("a1", old=GOOD, new=BAD)
         balancers.look(NEW._replace(version=version), ejected=("new:1",))
     for _ in range(40):
-        balancers.add("a1", old=GOOD, new=Calls())
+        balancers.add("a1", old=GOOD, new=CallCounts())
         balancers.look(ejected=("new:1",))
     assert (balancers.has_doubt, balancers.failure) == (False, "")
     balancers.run(3, new=BAD)
@@ -199,12 +206,14 @@ def test__ejected_process_without_further_calls__fails_unless_the_old_version_is
 
 
 def test__two_processes_on_one_port__are_of_neither_version() -> None:
-    change = Trial(goal={"Web/1": "new", "Web/2": "new"}, former={"Web/1": "old", "Web/2": "old"})
+    change = Trial(
+        goal_fingerprints={"Web/1": "new", "Web/2": "new"}, previous_fingerprints={"Web/1": "old", "Web/2": "old"}
+    )
     process = ProcessId(pid=7, start_ticks=1)
-    first = Member(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)
+    first = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)
     second, successor = replace(first, member_id="Web/2", port=2), replace(first, member_id="Web/1+", fingerprint="new")
-    found = failing_calls.list_processes(change, [first, second, successor])
-    assert found == [(second, Version.OLD), (successor, Version.BOTH)]
+    found = failing_calls.list_compared_processes(change, [first, second, successor])
+    assert found == [(second, LocationVersion.OLD), (successor, LocationVersion.BOTH)]
 
 
 @settings(max_examples=examples(60), derandomize=True)
@@ -218,10 +227,12 @@ def test__versions_that_fail_alike__never_fail_the_change(
     phases: list[tuple[float, int]], calls: int, late: str, seed: int
 ) -> None:
     """Outages begin and end at any time, and the reports about one version come a look later."""
-    balancers, chance, held = Balancers(), Random(seed), Calls()
+    balancers, chance, held = Balancers(), Random(seed), CallCounts()
     for rate, looks in phases:
         for _ in range(looks):
-            now = {each: Calls(calls, sum(chance.random() < rate for _ in range(calls))) for each in ("old", "new")}
+            now = {
+                each: CallCounts(calls, sum(chance.random() < rate for _ in range(calls))) for each in ("old", "new")
+            }
             if late:
                 held, now[late] = now[late], held
             balancers.run(1, **now)

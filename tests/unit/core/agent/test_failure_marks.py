@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, Story, by_name
 
-from quaestor_actors.core.agent.events import events_between
+from quaestor_actors.core.agent.events import list_group_events
 from quaestor_actors.core.agent.state import Event, MembersReconfigured, ReplaceAll, RestartMember, RestartRolling
 from quaestor_actors.core.member.state import MemberState, StartRequested, StopRequested
 from quaestor_actors.core.restart import RestartType
@@ -62,7 +62,7 @@ def test__start_by_hand__while_it_waits__is_a_new_beginning() -> None:
 def test__restart_for_other_reasons__keeps_the_marks() -> None:
     failed = ("exited", 100.0, 100.0, 1)
     assert marks(Story(CALM).exited().serving().feed(ReplaceAll(reason="Other has restarted"))) == failed
-    outdated = MembersReconfigured(configured=by_name("f2", 1))
+    outdated = MembersReconfigured(configured_fingerprints=by_name("f2", 1))
     assert marks(Story(CALM).exited().serving().feed(outdated)) == failed
 
 
@@ -70,7 +70,7 @@ def test__event__says_that_the_member_has_failed() -> None:
     story = Story(CALM)
     before = story.group
     failed, restarted = story.exited().group, story.serving().group
-    assert [each.failed for each in events_between(before, failed, agent="W", at=0)] == [True]
-    assert [each.failed for each in events_between(failed, restarted, agent="W", at=0)] == [None]
+    assert [each.failed for each in list_group_events(before, failed, agent="W", at=0)] == [True]
+    assert [each.failed for each in list_group_events(failed, restarted, agent="W", at=0)] == [None]
     by_hand = story.feed(RestartMember(member_id="W/1", reason="restarted by hand")).group
-    assert [each.failed for each in events_between(restarted, by_hand, agent="W", at=0)] == [None]
+    assert [each.failed for each in list_group_events(restarted, by_hand, agent="W", at=0)] == [None]

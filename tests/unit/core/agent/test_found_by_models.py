@@ -8,16 +8,16 @@ import pytest
 
 from quaestor_actors.core.agent import adoption, group
 from quaestor_actors.core.agent.adoption import FoundProcess
-from quaestor_actors.core.agent.state import Group, MemberFact, Phase, StartAll
+from quaestor_actors.core.agent.state import AgentPhase, AgentState, MemberFactReported, StartAll
 from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
-    Member,
     MemberRules,
     MemberState,
     ProcessExited,
-    Spawn,
-    Spawned,
+    ProcessSpawned,
+    SpawnProcess,
+    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity, Strategy
@@ -43,21 +43,23 @@ from quaestor_actors.core.tree.child_actors import (
 BACKOFF = Backoff(initial_s=0.5, jitter=0.0, stable_s=10.0)
 
 
-def serving(rules: MemberRules, names: list[str], now: float = 0.0) -> Group:
+def serving(rules: MemberRules, names: list[str], now: float = 0.0) -> AgentState:
     """Return a group whose members all serve since then."""
-    state, _ = group.decide(group.create(dict.fromkeys(names, "f1")), [StartAll()], now, rules, 0.5)
+    state, _ = group.decide_group(group.create_group(dict.fromkeys(names, "f1")), [StartAll()], now, rules, 0.5)
     for name in names:
         process = ProcessId(pid=1, start_ticks=1)
         told = [
-            Spawned(incarnation=1, process=process, port=5161),
+            ProcessSpawned(incarnation=1, process=process, port=5161),
             HealthReported(incarnation=1, health=Health.SERVING, detail="serves"),
         ]
-        state, _ = group.decide(state, [MemberFact(member_id=name, fact=fact) for fact in told], now, rules, 0.5)
+        state, _ = group.decide_group(
+            state, [MemberFactReported(member_id=name, fact=fact) for fact in told], now, rules, 0.5
+        )
     return state
 
 
-def exited(name: str, incarnation: int = 1) -> MemberFact:
-    return MemberFact(member_id=name, fact=ProcessExited(incarnation=incarnation, reason="exited"))
+def exited(name: str, incarnation: int = 1) -> MemberFactReported:
+    return MemberFactReported(member_id=name, fact=ProcessExited(incarnation=incarnation, reason="exited"))
 
 
 @pytest.mark.parametrize("order", [("W/1", "W/2"), ("W/2", "W/1")])
@@ -66,20 +68,22 @@ def test__rest_for_one__two_end_at_once__count_as_one_restart_in_whatever_order_
 ) -> None:
     rules = MemberRules(strategy=Strategy.REST_FOR_ONE, intensity=Intensity(limit=1, period_s=60), backoff=BACKOFF)
     before = serving(rules, ["W/1", "W/2", "W/3"])
-    after, _ = group.decide(before, [exited(name) for name in order], 1.0, rules, 0.5)
-    assert (after.phase, len(after.restarts)) == (Phase.RUNNING, 1)
+    after, _ = group.decide_group(before, [exited(name) for name in order], 1.0, rules, 0.5)
+    assert (after.phase, len(after.restart_times)) == (AgentPhase.RUNNING, 1)
 
 
 def test__end_after_a_stable_time__told_before_anybody_looked_at_the_clock__is_a_first_failure() -> None:
     rules = MemberRules(backoff=BACKOFF)
-    state, _ = group.decide(serving(rules, ["W/1"]), [exited("W/1")], 1.0, rules, 0.5)
+    state, _ = group.decide_group(serving(rules, ["W/1"]), [exited("W/1")], 1.0, rules, 0.5)
     told = [
-        Spawned(incarnation=2, process=ProcessId(pid=2, start_ticks=2), port=5161),
+        ProcessSpawned(incarnation=2, process=ProcessId(pid=2, start_ticks=2), port=5161),
         HealthReported(incarnation=2, health=Health.SERVING, detail="serves"),
     ]
-    state, _ = group.decide(state, [MemberFact(member_id="W/1", fact=fact) for fact in told], 2.0, rules, 0.5)
+    state, _ = group.decide_group(
+        state, [MemberFactReported(member_id="W/1", fact=fact) for fact in told], 2.0, rules, 0.5
+    )
     assert state.members["W/1"].failures == 1
-    state, _ = group.decide(state, [exited("W/1", incarnation=2)], 12.0, rules, 0.5)
+    state, _ = group.decide_group(state, [exited("W/1", incarnation=2)], 12.0, rules, 0.5)
     assert (state.members["W/1"].state, state.members["W/1"].failures) == (MemberState.STARTING, 1)
 
 
@@ -95,16 +99,18 @@ def test__end_after_a_stable_time__told_before_anybody_looked_at_the_clock__is_a
 def test__process_that_a_member_left_behind__with_its_environment__is_no_member(
     state: MemberState, noted: ProcessId | None
 ) -> None:
-    member = Member(member_id="W/1", state=state, incarnation=3, process=noted, port=5161, wanted=False)
+    member = SupervisedMember(member_id="W/1", state=state, incarnation=3, process=noted, port=5161, wanted=False)
     left = FoundProcess(member_id="W/1", incarnation=3, port=5161, process=ProcessId(pid=11, start_ticks=2))
-    known = Group(members=MappingProxyType({"W/1": member}))
-    adopted = adoption.plan_adoption(known, {"W/1": "f1"}, alive=(), found=[left], now=100.0, rules=MemberRules())
+    known = AgentState(members=MappingProxyType({"W/1": member}))
+    adopted = adoption.plan_adoption(
+        known, {"W/1": "f1"}, alive_members=(), found_processes=[left], now=100.0, rules=MemberRules()
+    )
     assert adopted.group.members["W/1"] == member
     assert adopted.duplicates == (), "it is nobody's second process"
 
 
 def told(*events: tuple[float, Event]) -> tuple[SupervisorState, list[CreateChild]]:
-    state = child_actors.create([ChildSpec(name="agent", stop_rank=0, stop_deadline_s=5.0)])
+    state = child_actors.create_supervisor_state([ChildSpec(name="agent", stop_rank=0, stop_deadline_s=5.0)])
     created: list[CreateChild] = []
     for now, event in events:
         state, effects = child_actors.decide(state, event, now)
@@ -122,17 +128,17 @@ def test__actor_that_was_stable__reports_its_crash__is_created_at_once() -> None
         (5000.0, ChildEnded(name="agent", incarnation=2)),
     )
     assert created
-    assert (state.children["agent"].state, state.children["agent"].failures) == (ActorState.STARTING, 1)
+    assert (state.children["agent"].state, state.children["agent"].consecutive_failures) == (ActorState.STARTING, 1)
 
 
-KEEPS = ChildSpec(name="agent", stop_rank=1, stop_deadline_s=50.0, stop_tries=3)
+KEEPS = ChildSpec(name="agent", stop_rank=1, stop_deadline_s=50.0, max_stop_attempts=3)
 OTHER = ChildSpec(name="other", stop_rank=0, stop_deadline_s=50.0)
 CRASH = ChildEnded(name="agent", incarnation=1)
 
 
 def kept(*events: Event) -> tuple[Effect, ...]:
     """Return what follows the last of the events, with two actors that run before them."""
-    state, effects = child_actors.decide(child_actors.create([KEEPS, OTHER]), StartChildren(), 0.0)
+    state, effects = child_actors.decide(child_actors.create_supervisor_state([KEEPS, OTHER]), StartChildren(), 0.0)
     for event in (*(ChildReady(name=name, incarnation=1, pid=1) for name in ("agent", "other")), *events):
         state, effects = child_actors.decide(state, event, 1.0)
     return effects
@@ -164,24 +170,26 @@ def test__stop__actor_backs_off__is_created_to_stop_what_it_kept() -> None:
 def test__removed__actor_backs_off__is_created_to_stop_what_it_kept() -> None:
     again = ChildEnded(name="agent", incarnation=2)
     effects = kept(CRASH, again, ChildrenReconfigured(specs=(OTHER,)))
-    assert effects == (CreateChild(name="agent", incarnation=3), StopChild(name="agent", removed=True))
+    assert effects == (CreateChild(name="agent", incarnation=3), StopChild(name="agent", is_removed=True))
 
 
 def test__restart_of_all__one_had_restarted_already_unwritten__the_others_do_not_wait_for_its_end() -> None:
-    rules = MemberRules(strategy=Strategy.ONE_FOR_ALL, probed=False, backoff=BACKOFF)
-    noted = Group(
+    rules = MemberRules(strategy=Strategy.ONE_FOR_ALL, has_health_check=False, backoff=BACKOFF)
+    noted = AgentState(
         members=MappingProxyType(
             {
-                "W/1": Member(member_id="W/1", state=MemberState.PENDING, reason="restarted", incarnation=1),
-                "W/2": Member(member_id="W/2", state=MemberState.PENDING, reason="restarted", incarnation=1),
+                "W/1": SupervisedMember(member_id="W/1", state=MemberState.PENDING, reason="restarted", incarnation=1),
+                "W/2": SupervisedMember(member_id="W/2", state=MemberState.PENDING, reason="restarted", incarnation=1),
             }
         ),
-        configured=MappingProxyType({"W/1": "f1", "W/2": "f1"}),
-        phase=Phase.RUNNING,
-        held=frozenset({"W/1", "W/2"}),
+        configured_fingerprints=MappingProxyType({"W/1": "f1", "W/2": "f1"}),
+        phase=AgentPhase.RUNNING,
+        held_members=frozenset({"W/1", "W/2"}),
     )
     unwritten = FoundProcess(member_id="W/1", incarnation=2, port=5161, process=ProcessId(pid=11, start_ticks=2))
-    adopted = adoption.plan_adoption(noted, noted.configured, alive=(), found=[unwritten], now=100.0, rules=rules)
-    resumed, effects = group.resume(adopted.group, ["W/1"], 100.0, rules, 0.5)
+    adopted = adoption.plan_adoption(
+        noted, noted.configured_fingerprints, alive_members=(), found_processes=[unwritten], now=100.0, rules=rules
+    )
+    resumed, effects = group.resume_group(adopted.group, ["W/1"], 100.0, rules, 0.5)
     assert resumed.members["W/1"].state is MemberState.SERVING
-    assert Spawn(member_id="W/2", incarnation=2) in effects
+    assert SpawnProcess(member_id="W/2", incarnation=2) in effects

@@ -15,63 +15,63 @@ from support.profiles import examples
 from quaestor_actors.core.agent import adoption, group, rolling
 from quaestor_actors.core.agent.adoption import FoundProcess
 from quaestor_actors.core.agent.state import (
+    AgentPhase,
+    AgentState,
     DeadlinesDue,
     Event,
     GateOpened,
-    Group,
-    MemberFact,
+    MemberFactReported,
     MembersReconfigured,
-    Phase,
     ReplaceAll,
     RestartMember,
     StartAll,
     StopAll,
 )
 from quaestor_actors.core.member.state import (
-    LIVE,
+    LIVE_STATES,
     BecameIdle,
     DeregisterMember,
     Effect,
     Fact,
+    ForeignProcessFound,
     Health,
     HealthReported,
-    Kill,
-    Member,
+    KillProcess,
     MemberRules,
     MemberState,
     MemoryMeasured,
     ProcessExited,
+    ProcessSpawned,
     RegisterMember,
-    Spawn,
-    Spawned,
     SpawnFailed,
+    SpawnProcess,
     StartProbe,
     StartRequested,
     StopProbe,
     StopRequested,
-    StrangerFound,
+    SupervisedMember,
     SwitchProcesses,
-    Terminate,
+    TerminateProcess,
     WatchIdle,
-    beside,
-    own_name,
+    strip_successor_suffix,
+    to_successor_id,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 
-NAMES = group.member_names("W", 4)
+NAMES = group.list_member_names("W", 4)
 names = st.sampled_from(NAMES)
 PORT, ROUNDS = 5161, 60
-WAITING = {*LIVE, MemberState.BACKING_OFF} - {MemberState.SERVING}
+WAITING = {*LIVE_STATES, MemberState.BACKING_OFF} - {MemberState.SERVING}
 GOING = {MemberState.DRAINING, MemberState.STOPPING}
-WITHOUT_PROCESS = set(MemberState) - LIVE
+WITHOUT_PROCESS = set(MemberState) - LIVE_STATES
 
 some_rules = st.builds(
     MemberRules,
     shutdown_deadline_s=st.sampled_from([0.0, 10.0]),
     drain_s=st.sampled_from([0.0, 3.0]),
     startup_retries=st.sampled_from([2, 5]),
-    probed=st.sampled_from([True, True, False]),
+    has_health_check=st.sampled_from([True, True, False]),
     failure_threshold=st.sampled_from([1, 2]),
     restart=st.sampled_from([RestartType.PERMANENT, *RestartType]),
     backoff=st.just(Backoff(stable_s=20.0)),
@@ -102,7 +102,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.configured = configured
         self.good = configured
         """The last specification that has passed its trial."""
-        self.reconfiguration = MembersReconfigured(configured=configured)
+        self.reconfiguration = MembersReconfigured(configured_fingerprints=configured)
         self.gate_open = gate_open
         self.pids, self.changes = 1000, 0
         # The cluster's processes by member, each with its incarnation; the processes that got a signal; the foreign
@@ -115,10 +115,10 @@ class GroupMachine(RuleBasedStateMachine):
         self.idle_watched: set[tuple[str, int]] = set()
         self.stopped_by_hand: set[str] = set()
         self.restarts: list[float] = []
-        self.history: list[MemberFact] = []
+        self.history: list[MemberFactReported] = []
         self.dies_after: int | None = None
-        self.group = group.create(configured)
-        self.feed(StartAll(gate_open=gate_open))
+        self.group = group.create_group(configured)
+        self.feed(StartAll(is_gate_open=gate_open))
         self.all_is_well_for_a_while()
 
     # The supervisor
@@ -126,7 +126,7 @@ class GroupMachine(RuleBasedStateMachine):
     def feed(self, *events: Event) -> None:
         """Decide, write the state, and perform the effects; or die in between."""
         before = self.group
-        self.group, effects = group.decide(before, events, self.now, self.kept_by, self.draw)
+        self.group, effects = group.decide_group(before, events, self.now, self.kept_by, self.draw)
         self.watch_step(before, self.group)
         after, self.dies_after = self.dies_after, None
         self.perform(effects[:after])
@@ -136,12 +136,12 @@ class GroupMachine(RuleBasedStateMachine):
     def perform(self, effects: Iterable[Effect]) -> None:
         for effect in effects:
             match effect:
-                case Spawn():
+                case SpawnProcess():
                     assert effect.member_id not in self.live, "a second process while one lives"
                     assert effect.member_id not in self.stopped_by_hand, "started what a person stopped"
                     self.live[effect.member_id] = (effect.incarnation, self.new_process())
                     self.unanswered.append((effect.member_id, effect.incarnation))
-                case Terminate() | Kill():
+                case TerminateProcess() | KillProcess():
                     assert effect.process not in self.strangers.values(), "signalled somebody else's process"
                     if effect.member_id in self.live and self.live[effect.member_id][1] == effect.process:
                         self.asked.add(effect.member_id)
@@ -158,60 +158,70 @@ class GroupMachine(RuleBasedStateMachine):
 
     def processes_switch(self, name: str) -> None:
         """Give the process beside a member the member's name, and the other way round."""
-        other = {name: beside(name), beside(name): name}
+        other = {name: to_successor_id(name), to_successor_id(name): name}
         self.live = {other.get(n, n): process for n, process in self.live.items()}
         self.asked = {other.get(n, n) for n in self.asked}
         self.registered = {(other.get(n, n), incarnation) for n, incarnation in self.registered}
         self.idle_watched = {(other.get(n, n), incarnation) for n, incarnation in self.idle_watched}
 
-    def watch_step(self, before: Group, after: Group) -> None:
+    def watch_step(self, before: AgentState, after: AgentState) -> None:
         """Count restarts and the members that are away on purpose, from the members' states alone."""
-        if self.group.phase is not before.phase and before.phase in {Phase.GAVE_UP, Phase.DONE}:
+        if self.group.phase is not before.phase and before.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
             self.restarts.clear()
         again = WAITING | {MemberState.PENDING}
         kept = [(name, old, after.members[name]) for name, old in before.members.items() if name in after.members]
         failed = [name for name, old, new in kept if new.failures > old.failures and new.state in again and new.wanted]
-        failed = [name for name in failed if not before.trial.is_had_by(before.members[name])]
+        failed = [name for name in failed if not before.trial.is_applied_to_member(before.members[name])]
         alone = self.kept_by.strategy is Strategy.ONE_FOR_ONE
-        counted = failed if alone else [name for name in failed if name not in before.held][:1]
+        counted = failed if alone else [name for name in failed if name not in before.held_members][:1]
         self.restarts += [self.now for _ in counted]
         going = [new for _, old, new in kept if old.state is MemberState.SERVING and new.state in GOING]
         well = [each for each in going if each.health in {None, Health.SERVING}]
-        on_purpose = [each for each in well if each.reason.startswith((rolling.CHANGED, "recycled: "))]
-        away = [n for n, m in after.members.items() if n in after.configured and m.state in rolling.AWAY]
+        on_purpose = [each for each in well if each.reason.startswith((rolling.CHANGED_REASON, "recycled: "))]
+        away = [
+            n
+            for n, m in after.members.items()
+            if n in after.configured_fingerprints and m.state in rolling.UNAVAILABLE_STATES
+        ]
         assert not on_purpose or len(away) <= self.kept_by.max_unavailable
-        changed = [each for each in on_purpose if each.reason.startswith(rolling.CHANGED)]
+        changed = [each for each in on_purpose if each.reason.startswith(rolling.CHANGED_REASON)]
         assert not (changed and self.kept_by.max_surge), "ended before its successor served"
 
     def take_over(self) -> None:
         """Replace the supervisor as its actor does: adopt, resume, apply the configuration, register."""
         found = [
-            FoundProcess(member_id=own_name(name), incarnation=incarnation, port=PORT, process=process)
+            FoundProcess(member_id=strip_successor_suffix(name), incarnation=incarnation, port=PORT, process=process)
             for name, (incarnation, process) in self.live.items()
         ]
         self.unanswered.clear()
         self.idle_watched.clear()
         everybody = {process for _, process in self.live.values()} | set(self.strangers.values())
-        alive = [each.member_id for each in self.group.everyone if each.process in everybody]
+        alive = [each.member_id for each in self.group.all_processes if each.process in everybody]
         change = self.reconfiguration.trial
         plan = adoption.plan_adoption(
-            self.group, self.configured, alive=alive, found=found, now=self.now, rules=self.kept_by, change=change
+            self.group,
+            self.configured,
+            alive_members=alive,
+            found_processes=found,
+            now=self.now,
+            rules=self.kept_by,
+            change=change,
         )
         assert not plan.duplicates
-        alive = [each.member_id for each in plan.group.everyone if each.process in everybody]
-        owners = {each.process: each.member_id for each in plan.group.everyone}
+        alive = [each.member_id for each in plan.group.all_processes if each.process in everybody]
+        owners = {each.process: each.member_id for each in plan.group.all_processes}
         self.live = {owners.get(process, name): (number, process) for name, (number, process) in self.live.items()}
         self.asked.clear()
         before = plan.group
-        self.group, effects = group.resume(before, alive, self.now, self.kept_by, self.draw)
+        self.group, effects = group.resume_group(before, alive, self.now, self.kept_by, self.draw)
         self.watch_step(before, self.group)
         self.perform(effects)
-        serving = [each for each in self.group.everyone if each.state is MemberState.SERVING]
+        serving = [each for each in self.group.all_processes if each.state is MemberState.SERVING]
         self.registered = {(each.member_id, each.incarnation) for each in serving}
-        self.feed(self.reconfiguration, StartAll(fresh=False, gate_open=self.gate_open))
+        self.feed(self.reconfiguration, StartAll(is_fresh_launch=False, is_gate_open=self.gate_open))
 
     def fact(self, name: str, fact: Fact) -> None:
-        self.history.append(MemberFact(member_id=name, fact=fact))
+        self.history.append(MemberFactReported(member_id=name, fact=fact))
         self.feed(self.history[-1])
 
     @rule(after=st.integers(0, 4))
@@ -242,13 +252,13 @@ class GroupMachine(RuleBasedStateMachine):
         if name in self.strangers:
             del self.live[name]
             process = self.strangers[name] if self.strangers[name].pid % 2 else None
-            self.fact(name, StrangerFound(incarnation=incarnation, process=process, port=PORT, holder="somebody"))
+            self.fact(name, ForeignProcessFound(incarnation=incarnation, process=process, port=PORT, holder="somebody"))
         elif answer == "failed":
             del self.live[name]
             self.fact(name, SpawnFailed(incarnation=incarnation, reason="no such file"))
         else:
             process = self.live[name][1]
-            self.fact(name, Spawned(incarnation=incarnation, process=process, port=PORT))
+            self.fact(name, ProcessSpawned(incarnation=incarnation, process=process, port=PORT))
 
     @rule()
     def all_is_well_for_a_while(self) -> None:
@@ -271,8 +281,8 @@ class GroupMachine(RuleBasedStateMachine):
         ending = (
             data.draw(st.lists(st.sampled_from(answered), unique=True, min_size=1), label="ending") if answered else []
         )
-        ends = {n: ProcessExited(incarnation=self.ends(n), reason="exited", normal=normal) for n in ending}
-        told = [MemberFact(member_id=name, fact=fact) for name, fact in ends.items()]
+        ends = {n: ProcessExited(incarnation=self.ends(n), reason="exited", is_normal=normal) for n in ending}
+        told = [MemberFactReported(member_id=name, fact=fact) for name, fact in ends.items()]
         self.history += told
         self.feed(*told)
 
@@ -282,11 +292,11 @@ class GroupMachine(RuleBasedStateMachine):
         if process and user and user.process == process:
             self.fact(name, ProcessExited(incarnation=user.incarnation, reason="ended"))
 
-    def checkable(self) -> list[Member]:
-        up = [each for each in self.group.everyone if each.process is not None or each.foreign]
-        return up if self.kept_by.probed else []
+    def checkable(self) -> list[SupervisedMember]:
+        up = [each for each in self.group.all_processes if each.process is not None or each.foreign]
+        return up if self.kept_by.has_health_check else []
 
-    def check(self, each: Member, health: Health) -> None:
+    def check(self, each: SupervisedMember, health: Health) -> None:
         fact = HealthReported(incarnation=each.incarnation, health=health, detail="checked")
         self.fact(each.member_id, fact)
 
@@ -300,7 +310,7 @@ class GroupMachine(RuleBasedStateMachine):
         if each := self.group.members.get(name):
             before, dies = self.group, self.dies_after is not None
             late = HealthReported(incarnation=each.incarnation - age, health=health, detail="late")
-            self.feed(MemberFact(member_id=name, fact=late))
+            self.feed(MemberFactReported(member_id=name, fact=late))
             assert dies or self.group == before
 
     @precondition(lambda self: self.history)
@@ -338,16 +348,16 @@ class GroupMachine(RuleBasedStateMachine):
 
     @rule(name=names, restart=st.booleans())
     def start_by_hand(self, name: str, restart: bool) -> None:  # noqa: FBT001 - by name
-        if self.group.phase is not Phase.STOPPING:
+        if self.group.phase is not AgentPhase.STOPPING:
             self.stopped_by_hand.discard(name)
-        fact = MemberFact(member_id=name, fact=StartRequested(reason="by hand"))
+        fact = MemberFactReported(member_id=name, fact=StartRequested(reason="by hand"))
         self.feed(RestartMember(member_id=name, reason="by hand") if restart else fact)
 
     @rule(name=names, force=st.booleans())
     def stop_by_hand(self, name: str, force: bool) -> None:  # noqa: FBT001 - by name
-        if name in self.group.configured:
+        if name in self.group.configured_fingerprints:
             self.stopped_by_hand.add(name)
-        self.feed(MemberFact(member_id=name, fact=StopRequested(reason="by hand", force=force)))
+        self.feed(MemberFactReported(member_id=name, fact=StopRequested(reason="by hand", force=force)))
 
     @rule(
         configured=specifications,
@@ -359,16 +369,20 @@ class GroupMachine(RuleBasedStateMachine):
         self, *, configured: dict[str, str], is_on_trial: bool, most: int | None, has_new_check: bool = False
     ) -> None:
         # A member that comes back into the configuration starts.
-        self.stopped_by_hand &= set(self.good if is_on_trial else configured) & set(self.group.configured)
+        self.stopped_by_hand &= set(self.good if is_on_trial else configured) & set(self.group.configured_fingerprints)
         self.configured = configured
         self.changes += 1
         if is_on_trial:
             self.reconfiguration = MembersReconfigured(
-                configured=configured, change=self.changes, former=self.good, most=most, has_new_check=has_new_check
+                configured_fingerprints=configured,
+                change_number=self.changes,
+                previous_fingerprints=self.good,
+                max_members=most,
+                has_new_check=has_new_check,
             )
         else:
             self.good = configured
-            self.reconfiguration = MembersReconfigured(configured=configured)
+            self.reconfiguration = MembersReconfigured(configured_fingerprints=configured)
         self.feed(self.reconfiguration)
 
     @rule()
@@ -378,7 +392,7 @@ class GroupMachine(RuleBasedStateMachine):
 
     @rule()
     def agent_starts_afresh(self) -> None:
-        if self.group.phase is not Phase.STOPPING:
+        if self.group.phase is not AgentPhase.STOPPING:
             self.stopped_by_hand.clear()
             self.restarts.clear()
         self.feed(ReplaceAll(reason="afresh"))
@@ -388,51 +402,53 @@ class GroupMachine(RuleBasedStateMachine):
         self.feed(StopAll(reason="cluster stop", force=force))
         self.stopped_by_hand.clear()
         self.restarts.clear()
-        self.feed(StartAll(gate_open=self.gate_open))
+        self.feed(StartAll(is_gate_open=self.gate_open))
 
     # Rules that must hold after each step
 
     @invariant()
     def starting_stays_within_its_limit(self) -> None:
         # A changed health check is tried on a process that has started long ago.
-        tried = [each for each in self.group.beside.values() if each.foreign]
-        starting = [each for each in self.group.everyone if each.state is MemberState.STARTING and each not in tried]
+        tried = [each for each in self.group.successors.values() if each.foreign]
+        starting = [
+            each for each in self.group.all_processes if each.state is MemberState.STARTING and each not in tried
+        ]
         limit = self.kept_by.start_concurrency
-        assert limit is None or not self.kept_by.probed or len(starting) <= limit
+        assert limit is None or not self.kept_by.has_health_check or len(starting) <= limit
 
     @invariant()
     def exactly_the_serving_members_are_registered(self) -> None:
-        serving = {(m.member_id, m.incarnation) for m in self.group.everyone if m.state is MemberState.SERVING}
+        serving = {(m.member_id, m.incarnation) for m in self.group.all_processes if m.state is MemberState.SERVING}
         assert self.registered == serving
 
     @invariant()
     def every_waiting_state_has_a_deadline(self) -> None:
-        for each in self.group.everyone:
+        for each in self.group.all_processes:
             name = each.member_id
             assert each.state not in WAITING or each.deadline is not None
-            if each.state is MemberState.PENDING and self.group.phase is Phase.RUNNING:
-                ahead = [other for other in self.group.everyone if other.member_id != name]
+            if each.state is MemberState.PENDING and self.group.phase is AgentPhase.RUNNING:
+                ahead = [other for other in self.group.all_processes if other.member_id != name]
                 assert any(other.deadline is not None for other in ahead), "it waits for nobody"
-            assert each.state is not MemberState.PENDING or self.group.phase in {Phase.RUNNING, Phase.WAITING}
+            assert each.state is not MemberState.PENDING or self.group.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}
 
     @invariant()
     def a_member_at_rest_has_no_process_and_did_not_fail_by_being_stopped(self) -> None:
-        for each in self.group.everyone:
+        for each in self.group.all_processes:
             name = each.member_id
             assert each.state not in WITHOUT_PROCESS or name not in self.live
             assert each.state is not MemberState.FAILED or name not in self.stopped_by_hand
-        assert set(self.live) <= {each.member_id for each in self.group.everyone}
+        assert set(self.live) <= {each.member_id for each in self.group.all_processes}
 
     @invariant()
     def restarts_stay_within_the_intensity(self) -> None:
         intensity = self.kept_by.intensity
-        if intensity is not None and self.group.phase in {Phase.RUNNING, Phase.WAITING}:
+        if intensity is not None and self.group.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             assert sum(at > self.now - intensity.period_s for at in self.restarts) <= intensity.limit
 
     @invariant()
     def everything_has_a_reason(self) -> None:
-        assert all(each.reason for each in self.group.everyone)
-        assert self.group.reason or self.group.phase in {Phase.RUNNING, Phase.WAITING}
+        assert all(each.reason for each in self.group.all_processes)
+        assert self.group.reason or self.group.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}
 
     # The final state
 
@@ -456,7 +472,7 @@ class GroupMachine(RuleBasedStateMachine):
         return False
 
     def is_settled(self) -> bool:
-        if self.group.phase not in {Phase.RUNNING, Phase.WAITING}:
+        if self.group.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             return True
         settled = {MemberState.SERVING, MemberState.FAILED}
         if self.kept_by.restart is not RestartType.PERMANENT:
@@ -472,22 +488,22 @@ class GroupMachine(RuleBasedStateMachine):
 
     def change_ends(self) -> None:
         """Wait for the verdict on a change, as the launcher does, and commit it or go back."""
-        self.comes_to(lambda: bool(self.group.trial.stopped))
-        goes_back = self.group.trial.stopped or self.reconfiguration.most is not None
+        self.comes_to(lambda: bool(self.group.trial.stop_reason))
+        goes_back = self.group.trial.stop_reason or self.reconfiguration.max_members is not None
         self.reconfigure(configured=self.good if goes_back else self.configured, is_on_trial=False, most=None)
 
     def teardown(self) -> None:
         """Check that without further faults a running agent serves, and a stopped one comes to rest."""
         self.dies_after = None
-        if not self.kept_by.probed:
+        if not self.kept_by.has_health_check:
             self.strangers.clear()
         self.gate_opens()
         self.change_ends()
         assert self.comes_to(self.is_settled), self.group
         self.feed(StopAll(reason="cluster stop"))
-        assert self.comes_to(lambda: group.all_stopped(self.group)), self.group
+        assert self.comes_to(lambda: group.are_all_stopped(self.group)), self.group
         assert not self.live
-        assert group.next_deadline(self.group) is None
+        assert group.find_next_deadline(self.group) is None
 
 
 TestGroup = GroupMachine.TestCase

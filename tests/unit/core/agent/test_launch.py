@@ -7,7 +7,7 @@ from dataclasses import MISSING, fields, replace
 import pytest
 
 from quaestor_actors.core.agent import launch
-from quaestor_actors.core.agent.launch import STARTED_WITH, LaunchSpec, fingerprints, launch_spec
+from quaestor_actors.core.agent.launch import LAUNCH_FIELDS, LaunchSpec, build_launch_spec, compute_fingerprints
 from quaestor_actors.core.spec import AgentSpec, Floating
 
 PLAIN = AgentSpec(agent_type="Worker", executable="/bin/worker")
@@ -40,11 +40,11 @@ FLOATING = replace(FULL, process_count=3, floating=Floating(agent="Worker", coun
     ids=["plain", "built in", "full", "release", "floating"],
 )
 def test__fingerprint__is_the_one_that_state_files_hold(agent: AgentSpec, recorded: dict[str, str]) -> None:
-    assert fingerprints(agent) == recorded
+    assert compute_fingerprints(agent) == recorded
 
 
 def test__new_field__changes_the_fingerprint_only_where_it_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
-    spec = launch_spec(PLAIN, 1)
+    spec = build_launch_spec(PLAIN, 1)
     monkeypatch.setattr(launch, "_DIGESTED_WITHOUT_NAME", frozenset())
     with_release = replace(spec, release="/srv/1")
     assert spec.fingerprint == "d946c80fe0d779e1427f4fb9117988af"
@@ -70,9 +70,9 @@ def test__fields__that_are_new__have_a_default() -> None:
 
 
 def test__started_with__names_fields_of_an_agent() -> None:
-    assert {each.name for each in fields(AgentSpec)} >= STARTED_WITH
+    assert {each.name for each in fields(AgentSpec)} >= LAUNCH_FIELDS
 
 
 def test__secrets__are_in_no_log() -> None:
-    assert "A" in dict(launch_spec(FULL, 1).environment)
-    assert "environment" not in repr(launch_spec(FULL, 1))
+    assert "A" in dict(build_launch_spec(FULL, 1).environment)
+    assert "environment" not in repr(build_launch_spec(FULL, 1))

@@ -9,8 +9,16 @@ from hypothesis import strategies as st
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.replacement import starts_after
-from quaestor_actors.core.agent.state import Event, Group, MemberFact, ReplaceAll, RestartMember, StartAll, StopAll
+from quaestor_actors.core.agent.replacement import predict_immediate_starts
+from quaestor_actors.core.agent.state import (
+    AgentState,
+    Event,
+    MemberFactReported,
+    ReplaceAll,
+    RestartMember,
+    StartAll,
+    StopAll,
+)
 from quaestor_actors.core.member.state import (
     DrainRequested,
     Effect,
@@ -18,8 +26,8 @@ from quaestor_actors.core.member.state import (
     HealthReported,
     MemberRules,
     ProcessExited,
-    Spawn,
-    Spawned,
+    ProcessSpawned,
+    SpawnProcess,
     StopRequested,
 )
 from quaestor_actors.core.process_id import ProcessId
@@ -30,7 +38,7 @@ ENDS = ("killed by SIGKILL", "killed by SIGTERM", "exited with code 0")
 
 rules_of_agents = st.builds(
     MemberRules,
-    probed=st.sampled_from([False, False, True]),
+    has_health_check=st.sampled_from([False, False, True]),
     restart=st.sampled_from([RestartType.PERMANENT, RestartType.PERMANENT, *RestartType]),
     strategy=st.sampled_from([Strategy.ONE_FOR_ONE, *Strategy]),
     intensity=st.sampled_from([None, Intensity(limit=2, period_s=60.0)]),
@@ -56,7 +64,7 @@ happenings = st.one_of(
 @given(rules=rules_of_agents, story=st.lists(st.tuples(st.sampled_from([0.0, 3.0, 9.0]), happenings), max_size=12))
 def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[float, tuple[str, object]]]) -> None:
     now = 0.0
-    state = carried_out(group.create(dict.fromkeys(NAMES, "")), [StartAll()], now, rules)
+    state = carried_out(group.create_group(dict.fromkeys(NAMES, "")), [StartAll()], now, rules)
     for pause, (kind, what) in story:
         now += pause
         if kind != "ends":
@@ -65,53 +73,57 @@ def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[flo
         assert isinstance(what, dict)
         live = {name: reason for name, reason in what.items() if state.members[name].process is not None}
         exits = {name: _exit(state, name, reason) for name, reason in live.items()}
-        foretold = starts_after(state, exits, now, rules) if exits else ()
+        foretold = predict_immediate_starts(state, exits, now, rules) if exits else ()
         event(f"{len(foretold)} starts")
         # The words come later, and change nothing.
         explained = {name: replace(fact, reason=f"full disk; {fact.reason}", error="E") for name, fact in exits.items()}
-        facts = [MemberFact(member_id=name, fact=fact) for name, fact in explained.items()]
+        facts = [MemberFactReported(member_id=name, fact=fact) for name, fact in explained.items()]
         # A failed member starts again even while the members of other agents take all turns.
-        _, effects = group.decide(state, facts, now, rules, 0.5, free_starts=0)
+        _, effects = group.decide_group(state, facts, now, rules, 0.5, free_starts=0)
         assert set(foretold) <= set(effects)
         state = carried_out(state, facts, now, rules)
 
 
 def test__members_that_serve__start_again_at_once() -> None:
-    rules = MemberRules(probed=False)
-    state = carried_out(group.create(dict.fromkeys(NAMES, "")), [StartAll()], 0.0, rules)
+    rules = MemberRules(has_health_check=False)
+    state = carried_out(group.create_group(dict.fromkeys(NAMES, "")), [StartAll()], 0.0, rules)
     exits = {name: _exit(state, name, ENDS[0]) for name in NAMES[:2]}
-    assert starts_after(state, exits, 1.0, rules) == tuple(Spawn(member_id=name, incarnation=2) for name in NAMES[:2])
+    assert predict_immediate_starts(state, exits, 1.0, rules) == tuple(
+        SpawnProcess(member_id=name, incarnation=2) for name in NAMES[:2]
+    )
 
 
-def carried_out(state: Group, events: list[Event], now: float, rules: MemberRules) -> Group:
+def carried_out(state: AgentState, events: list[Event], now: float, rules: MemberRules) -> AgentState:
     """Return the group after events, and after all starts that follow from them."""
     while events:
-        state, effects = group.decide(state, events, now, rules, 0.5)
-        events = [MemberFact(member_id=each.member_id, fact=_spawned(each)) for each in _starts(effects)]
+        state, effects = group.decide_group(state, events, now, rules, 0.5)
+        events = [MemberFactReported(member_id=each.member_id, fact=_spawned(each)) for each in _starts(effects)]
     return state
 
 
-def _starts(effects: tuple[Effect, ...]) -> list[Spawn]:
-    return [each for each in effects if isinstance(each, Spawn)]
+def _starts(effects: tuple[Effect, ...]) -> list[SpawnProcess]:
+    return [each for each in effects if isinstance(each, SpawnProcess)]
 
 
-def _spawned(start: Spawn) -> Spawned:
-    return Spawned(incarnation=start.incarnation, process=ProcessId(pid=start.incarnation, start_ticks=1), port=5000)
+def _spawned(start: SpawnProcess) -> ProcessSpawned:
+    return ProcessSpawned(
+        incarnation=start.incarnation, process=ProcessId(pid=start.incarnation, start_ticks=1), port=5000
+    )
 
 
-def _exit(state: Group, name: str, reason: str) -> ProcessExited:
-    return ProcessExited(incarnation=state.members[name].incarnation, reason=reason, normal=reason.endswith(" 0"))
+def _exit(state: AgentState, name: str, reason: str) -> ProcessExited:
+    return ProcessExited(incarnation=state.members[name].incarnation, reason=reason, is_normal=reason.endswith(" 0"))
 
 
-def _event(kind: str, what: object, state: Group) -> Event:
+def _event(kind: str, what: object, state: AgentState) -> Event:
     match kind, what:
         case "health", (str(name), Health() as health):
             fact = HealthReported(incarnation=state.members[name].incarnation, health=health, detail="")
-            return MemberFact(member_id=name, fact=fact)
+            return MemberFactReported(member_id=name, fact=fact)
         case "stopped", str(name):
-            return MemberFact(member_id=name, fact=StopRequested(reason="stopped by hand"))
+            return MemberFactReported(member_id=name, fact=StopRequested(reason="stopped by hand"))
         case "drained", str(name):
-            return MemberFact(member_id=name, fact=DrainRequested(reason="drained by hand"))
+            return MemberFactReported(member_id=name, fact=DrainRequested(reason="drained by hand"))
         case "restarted", str(name):
             return RestartMember(member_id=name, reason="restarted by hand")
         case "all replaced", _:

@@ -4,39 +4,39 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.agent.restart_kind import RestartKind, kind_of, restarts_between
-from quaestor_actors.core.agent.state import Group
+from quaestor_actors.core.agent.restart_kind import RestartKind, classify_restart, list_restarts
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
-    Admitted,
     DeadlinePassed,
     Fact,
     Health,
     HealthReported,
-    Member,
     MemberRules,
     ProcessExited,
+    ProcessSpawned,
     ReplaceRequested,
-    Spawned,
     SpawnFailed,
+    StartAdmitted,
     StartRequested,
     StopRequested,
+    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 
 RULES = MemberRules(startup_retries=2)
-STARTED = (Admitted(), Spawned(incarnation=1, process=ProcessId(pid=10, start_ticks=1), port=5161))
+STARTED = (StartAdmitted(), ProcessSpawned(incarnation=1, process=ProcessId(pid=10, start_ticks=1), port=5161))
 SERVES = HealthReported(incarnation=1, health=Health.SERVING, detail="")
 ENDS = ProcessExited(incarnation=1, reason="exited with code 1")
 
 
 def kinds(*facts: Fact) -> list[RestartKind]:
     """Return the restarts that are counted after these facts."""
-    member, found = Member(member_id="W/1"), []
+    member, found = SupervisedMember(member_id="W/1"), []
     for fact in facts:
         before = member
-        member, _ = lifecycle.decide(member, fact, 100.0 * isinstance(fact, DeadlinePassed), RULES, 0.5)
-        if (kind := kind_of(before, member)) is not None:
+        member, _ = lifecycle.decide_member(member, fact, 100.0 * isinstance(fact, DeadlinePassed), RULES, 0.5)
+        if (kind := classify_restart(before, member)) is not None:
             found.append(kind)
     return found
 
@@ -46,7 +46,7 @@ def kinds(*facts: Fact) -> list[RestartKind]:
     [
         ((*STARTED, SERVES, ENDS), RestartKind.EXITED),
         ((*STARTED, ENDS), RestartKind.START_FAILED),
-        ((Admitted(), SpawnFailed(incarnation=1, reason="no such file")), RestartKind.START_FAILED),
+        ((StartAdmitted(), SpawnFailed(incarnation=1, reason="no such file")), RestartKind.START_FAILED),
         ((*STARTED, DeadlinePassed(), ENDS), RestartKind.START_FAILED),
         (
             (*STARTED, SERVES, HealthReported(incarnation=1, health=Health.TIMEOUT, detail=""), ENDS),
@@ -76,19 +76,24 @@ def test__end_without_a_restart__is_not_counted(facts: tuple[Fact, ...]) -> None
 
 
 def test__given_up__is_not_counted() -> None:
-    again = (Admitted(), SpawnFailed(incarnation=1, reason="x"), Admitted(), StartRequested())
-    failed = (Admitted(), SpawnFailed(incarnation=2, reason="x"))
+    again = (StartAdmitted(), SpawnFailed(incarnation=1, reason="x"), StartAdmitted(), StartRequested())
+    failed = (StartAdmitted(), SpawnFailed(incarnation=2, reason="x"))
     assert kinds(*again[:2], StartRequested(), *failed[:1], failed[1]) == [RestartKind.START_FAILED] * 2
-    member, _ = lifecycle.decide(Member(member_id="W/1", failed_starts=1), Admitted(), 0.0, RULES, 0.5)
-    after, _ = lifecycle.decide(member, SpawnFailed(incarnation=1, reason="x"), 0.0, RULES, 0.5)
-    assert kind_of(member, after) is None
+    member, _ = lifecycle.decide_member(
+        SupervisedMember(member_id="W/1", failed_starts=1), StartAdmitted(), 0.0, RULES, 0.5
+    )
+    after, _ = lifecycle.decide_member(member, SpawnFailed(incarnation=1, reason="x"), 0.0, RULES, 0.5)
+    assert classify_restart(member, after) is None
 
 
 def test__in_one_step__end_and_next_start_count_once() -> None:
-    before = Member(member_id="W/1")
+    before = SupervisedMember(member_id="W/1")
     for fact in (*STARTED, SERVES):
-        before, _ = lifecycle.decide(before, fact, 0.0, RULES, 0.5)
-    after, _ = lifecycle.decide(before, ENDS, 0.0, RULES, 0.5)
-    after, _ = lifecycle.decide(after, Admitted(), 0.0, RULES, 0.5)
-    groups = Group(members={"W/1": before}), Group(members={"W/1": after, "W/2": Member(member_id="W/2")})
-    assert restarts_between(*groups) == [("W/1", RestartKind.EXITED)]
+        before, _ = lifecycle.decide_member(before, fact, 0.0, RULES, 0.5)
+    after, _ = lifecycle.decide_member(before, ENDS, 0.0, RULES, 0.5)
+    after, _ = lifecycle.decide_member(after, StartAdmitted(), 0.0, RULES, 0.5)
+    groups = (
+        AgentState(members={"W/1": before}),
+        AgentState(members={"W/1": after, "W/2": SupervisedMember(member_id="W/2")}),
+    )
+    assert list_restarts(*groups) == [("W/1", RestartKind.EXITED)]

@@ -25,8 +25,9 @@ from quaestor_actors.core.member.lifecycle import RECYCLING_SPREAD
 from quaestor_actors.core.member.state import (
     BecameIdle,
     DeregisterMember,
+    ForeignProcessFound,
     Health,
-    Kill,
+    KillProcess,
     MemberState,
     MemoryMeasured,
     ReplaceRequested,
@@ -34,8 +35,7 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopProbe,
     StopRequested,
-    StrangerFound,
-    Terminate,
+    TerminateProcess,
     WatchIdle,
 )
 from quaestor_actors.core.process_id import ProcessId
@@ -55,7 +55,7 @@ def test__drain__stop_of_a_serving_member__waits_for_its_requests() -> None:
 
 def test__drain__idle__is_asked_to_end() -> None:
     story = draining().idle()
-    assert (story.states, story.kinds) == ([STOPPING], [Terminate])
+    assert (story.states, story.kinds) == ([STOPPING], [TerminateProcess])
     assert story.member().deadline == story.now + 45.0
 
 
@@ -65,7 +65,7 @@ def test__drain__idle_of_an_older_incarnation__goes_on_draining() -> None:
 
 def test__drain__deadline__is_asked_to_end_and_says_what_still_ran() -> None:
     story = draining().time(10)
-    assert (story.states, story.kinds) == ([STOPPING], [Terminate])
+    assert (story.states, story.kinds) == ([STOPPING], [TerminateProcess])
     assert story.member().reason == "stop requested; requests still running after 10 s"
 
 
@@ -81,11 +81,11 @@ def test__drain__exit_while_replaced__starts_the_next() -> None:
 
 def test__drain__force__kills() -> None:
     story = draining().fact(1, StopRequested(force=True))
-    assert (story.states, story.kinds) == ([STOPPING], [Kill])
+    assert (story.states, story.kinds) == ([STOPPING], [KillProcess])
 
 
 def test__drain__forced_stop_of_a_serving_member__does_not_drain() -> None:
-    assert Story(DRAINED).fact(1, StopRequested(force=True)).kinds == [DeregisterMember, StopProbe, Kill]
+    assert Story(DRAINED).fact(1, StopRequested(force=True)).kinds == [DeregisterMember, StopProbe, KillProcess]
 
 
 @pytest.mark.parametrize("verdict", [Health.TIMEOUT, Health.UNREACHABLE])
@@ -157,20 +157,20 @@ def test__recycling__switched_off__is_due_no_longer(state: MemberState) -> None:
     if state is DEGRADED:
         story.health(Health.UNREACHABLE)
     story.rules = RULES
-    story.feed(MembersReconfigured(configured=by_name("f1", 1))).health(Health.SERVING).time(1000)
+    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1))).health(Health.SERVING).time(1000)
     assert (story.member().due, story.member().recycle_at, story.member().deadline) == (None, None, None)
 
 
 def test__recycling__shorter_interval__counts_from_the_time_it_serves() -> None:
     story = Story()
     story.rules = replace(RULES, recycling_interval_s=10)
-    story.feed(MembersReconfigured(configured=by_name("f1", 1)), after_s=1000).time(0)
+    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1)), after_s=1000).time(0)
     assert story.member().due is not None
 
 
 def test__recycling__foreign_process__is_never_due() -> None:
     story = Story(replace(LARGE, recycling_interval_s=60)).exited()
-    story.fact(1, StrangerFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.SERVING)
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.SERVING)
     assert story.large(1).time(1000).member().due is None
 
 
@@ -181,7 +181,7 @@ def test__recycling__idle_only__is_replaced_and_says_why() -> None:
     story = Story(LARGE).large(1)
     assert (story.states, story.kinds) == ([SERVING], [WatchIdle])
     story.idle()
-    assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, Terminate])
+    assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, TerminateProcess])
     assert story.exited().member().reason == "recycled: it uses 612 MB of memory, limit 500"
     assert (story.states, story.member().failures) == ([STARTING], 0)
 
@@ -223,7 +223,7 @@ def test__recycling__another_one_was_stopped_by_hand__does_not_wait_for_it() -> 
 
 
 def test__changed__serving_members__are_replaced_one_by_one() -> None:
-    story = Story(members=3).feed(MembersReconfigured(configured=by_name("f2", 3)))
+    story = Story(members=3).feed(MembersReconfigured(configured_fingerprints=by_name("f2", 3)))
     for number in (1, 2, 3):
         assert [state is STOPPING for state in story.states] == [number == n for n in (1, 2, 3)]
         assert story.member(number).reason == "its configuration changed"
@@ -234,19 +234,21 @@ def test__changed__serving_members__are_replaced_one_by_one() -> None:
 
 
 def test__changed__max_unavailable_two__two_by_two() -> None:
-    story = Story(replace(RULES, max_unavailable=2), members=3).feed(MembersReconfigured(configured=by_name("f2", 3)))
+    story = Story(replace(RULES, max_unavailable=2), members=3).feed(
+        MembersReconfigured(configured_fingerprints=by_name("f2", 3))
+    )
     assert story.states == [STOPPING, STOPPING, SERVING]
 
 
 def test__changed__only_one_member__touches_no_other() -> None:
-    story = Story(members=2).feed(MembersReconfigured(configured={"W/1": "f1", "W/2": "f2"}))
+    story = Story(members=2).feed(MembersReconfigured(configured_fingerprints={"W/1": "f1", "W/2": "f2"}))
     assert story.states == [SERVING, STOPPING]
 
 
 def test__changed__nothing__touches_nobody() -> None:
     story = Story(members=2)
     before = story.group
-    assert story.feed(MembersReconfigured(configured=by_name("f1", 2))).group == before
+    assert story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2))).group == before
     assert story.effects == ()
 
 
@@ -255,11 +257,15 @@ def test__changed__members_that_do_not_serve__go_at_once(verdict: Health | None)
     story = Story(members=3)
     for number in (1, 2):
         _ = story.health(verdict, number) if verdict else story.exited(number).spawned(number)
-    assert story.feed(MembersReconfigured(configured=by_name("f2", 3))).states == [STOPPING, STOPPING, SERVING]
+    assert story.feed(MembersReconfigured(configured_fingerprints=by_name("f2", 3))).states == [
+        STOPPING,
+        STOPPING,
+        SERVING,
+    ]
 
 
 def test__changed__while_spawning__goes_as_soon_as_it_is_known() -> None:
-    story = Story().exited().feed(MembersReconfigured(configured=by_name("f2", 1)))
+    story = Story().exited().feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1)))
     assert story.states == [STARTING]
     assert story.spawned(1).states == [STOPPING]
     assert story.exited().member().fingerprint == "f2"
@@ -268,27 +274,31 @@ def test__changed__while_spawning__goes_as_soon_as_it_is_known() -> None:
 def test__changed__backing_off__starts_at_once() -> None:
     story = Story().exited().serving(1).exited()
     assert story.states == [BACKING_OFF]
-    assert story.feed(MembersReconfigured(configured=by_name("f2", 1))).states == [STARTING]
+    assert story.feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1))).states == [STARTING]
 
 
 def test__changed__given_up__starts_at_once_and_afresh() -> None:
     story = Story(replace(RULES, startup_retries=1)).exited()
     story.fact(1, SpawnFailed(incarnation=2, reason="no such file"))
     assert story.states == [MemberState.FAILED]
-    story.feed(MembersReconfigured(configured=by_name("f2", 1)))
+    story.feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1)))
     assert (story.states, story.member().failures) == ([STARTING], 0)
 
 
 def test__changed__stopped_by_hand__stays_stopped() -> None:
-    story = Story().fact(1, StopRequested()).exited().feed(MembersReconfigured(configured=by_name("f2", 1)))
+    story = (
+        Story().fact(1, StopRequested()).exited().feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1)))
+    )
     assert story.states == [STOPPED]
 
 
 def test__changed__foreign_process__is_kept() -> None:
     story = Story().exited()
     process = ProcessId(pid=77, start_ticks=1)
-    story.fact(1, StrangerFound(incarnation=2, process=process, port=5161, holder="somebody")).health(Health.SERVING)
-    assert story.feed(MembersReconfigured(configured=by_name("f2", 1))).states == [SERVING]
+    story.fact(1, ForeignProcessFound(incarnation=2, process=process, port=5161, holder="somebody")).health(
+        Health.SERVING
+    )
+    assert story.feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1))).states == [SERVING]
 
 
 def test__restart_by_hand__serving__is_replaced_whatever_else_is_away() -> None:

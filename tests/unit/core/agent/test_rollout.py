@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
-from quaestor_actors.core.agent.events import events_between
+from quaestor_actors.core.agent.events import list_group_events
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import MembersReconfigured, RestartRolling, StopAll
 from quaestor_actors.core.member.state import DrainRequested, Health, MemberState, SpawnFailed, StopRequested
@@ -32,7 +32,7 @@ def begun(*, members: int = 3) -> Story:
 def news(story: Story, *events: RestartRolling) -> list[str]:
     before = story.group
     story.feed(*events)
-    return [event.reason for event in events_between(before, story.group, agent="W", at=0.0) if event.subject == "W"]
+    return [event.reason for event in list_group_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
 
 
 def test__members__go_one_by_one_when_the_replacement_serves() -> None:
@@ -66,14 +66,14 @@ def test__another_one_is_away__waits_for_it() -> None:
 
 def test__report__says_who_is_still_to_go() -> None:
     story = begun()
-    assert cluster.report_of(story.group).to_replace == names(1, 2, 3)
-    assert cluster.report_of(story.exited(1).serving(1).group).to_replace == names(2, 3)
+    assert cluster.build_agent_report(story.group).to_replace == names(1, 2, 3)
+    assert cluster.build_agent_report(story.exited(1).serving(1).group).to_replace == names(2, 3)
 
 
 def test__changed_configuration__is_reported_likewise() -> None:
-    story = Story(members=2).feed(MembersReconfigured(configured={"W/1": "f2", "W/2": "f2"}))
-    assert cluster.report_of(story.group).to_replace == names(1, 2)
-    assert cluster.report_of(story.exited(1).serving(1).group).to_replace == names(2)
+    story = Story(members=2).feed(MembersReconfigured(configured_fingerprints={"W/1": "f2", "W/2": "f2"}))
+    assert cluster.build_agent_report(story.group).to_replace == names(1, 2)
+    assert cluster.build_agent_report(story.exited(1).serving(1).group).to_replace == names(2)
 
 
 def test__stopped_before_its_turn__stays_stopped() -> None:
@@ -88,12 +88,12 @@ def test__stopped_before_its_turn__stays_stopped() -> None:
 def test__replacement_does_not_serve__ends_it(ending: str) -> None:
     story = begun().exited(1).spawned(1)
     _ = story.exited(1) if ending == "exit" else story.time(8)
-    aborted = story.group.rollout.aborted
+    aborted = story.group.rollout.abort_reason
     assert aborted.startswith("W/1 did not serve after its restart: ")
     assert aborted.endswith("; W/2, W/3 not restarted")
     assert story.states[1:] == [SERVING, SERVING]
     assert not story.group.rollout.is_active
-    assert cluster.report_of(story.group).aborted == aborted
+    assert cluster.build_agent_report(story.group).aborted == aborted
 
 
 def test__others_have_failed_for_good__ends_it() -> None:
@@ -101,40 +101,40 @@ def test__others_have_failed_for_good__ends_it() -> None:
     story.fact(2, SpawnFailed(incarnation=2, reason="no such file"))
     assert story.states == [SERVING, MemberState.FAILED]
     assert rolling(story, 1).states == [SERVING, MemberState.FAILED]
-    assert story.group.rollout.aborted == "W/2 failed, and no more than 1 may be away; W/1 not restarted"
+    assert story.group.rollout.abort_reason == "W/2 failed, and no more than 1 may be away; W/1 not restarted"
     assert rolling(story, 1, 2).states == [SERVING, STARTING]
     assert story.group.rollout.is_active
 
 
 def test__last_replacement_does_not_serve__is_said_too() -> None:
-    assert begun(members=1).exited(1).spawned(1).exited(1).group.rollout.aborted.endswith("; it was the last one")
+    assert begun(members=1).exited(1).spawned(1).exited(1).group.rollout.abort_reason.endswith("; it was the last one")
 
 
 def test__replacement_that_served__may_fail_later() -> None:
     story = begun(members=2).exited(1).serving(1).health(Health.UNREACHABLE, 1)
     assert story.states == [MemberState.DEGRADED, STOPPING]
-    assert not story.group.rollout.aborted
+    assert not story.group.rollout.abort_reason
 
 
 def test__next_one__forgets_why_the_last_was_aborted() -> None:
     story = begun().exited(1).spawned(1).exited(1).serving(1)
-    assert rolling(story, 2).group.rollout.aborted == ""
+    assert rolling(story, 2).group.rollout.abort_reason == ""
 
 
 def test__stopped_by_hand_meanwhile__is_left_out() -> None:
     story = begun(members=2).fact(1, StopRequested(reason="by hand")).exited(1)
     assert story.states == [STOPPED, STOPPING]
-    assert not story.group.rollout.aborted
+    assert not story.group.rollout.abort_reason
 
 
 def test__replacement_stopped_by_hand_before_it_serves__ends_it() -> None:
     story = begun(members=2).exited(1).spawned(1).fact(1, StopRequested(reason="stopped by hand"))
-    assert story.group.rollout.aborted == "W/1 did not serve after its restart: stopped by hand; W/2 not restarted"
+    assert story.group.rollout.abort_reason == "W/1 did not serve after its restart: stopped by hand; W/2 not restarted"
 
 
 def test__temporary__its_end_before_it_serves__ends_it() -> None:
     story = rolling(Story(replace(RULES, restart=RestartType.TEMPORARY), members=2), 1, 2).exited(1).spawned(1)
-    assert story.exited(1).group.rollout.aborted
+    assert story.exited(1).group.rollout.abort_reason
 
 
 def test__stopped_member__is_started() -> None:
@@ -150,7 +150,7 @@ def test__drained_member__goes_at_once_and_comes_back_drained() -> None:
 
 
 def test__member_leaves_the_configuration__is_left_out() -> None:
-    story = begun(members=2).feed(MembersReconfigured(configured={"W/1": "f1"})).exited(1).serving(1)
+    story = begun(members=2).feed(MembersReconfigured(configured_fingerprints={"W/1": "f1"})).exited(1).serving(1)
     assert not story.group.rollout.is_active
 
 
@@ -158,7 +158,7 @@ def test__member_leaves_the_configuration__is_left_out() -> None:
 def test__agent_ends__ends_it(why: str) -> None:
     story = rolling(Story(FRAGILE, members=3), 1, 2, 3)
     _ = story.feed(StopAll(reason="cluster stop")) if why == "stop" else story.exited(3)
-    assert story.group.rollout.aborted.endswith("; W/2, W/3 not restarted")
+    assert story.group.rollout.abort_reason.endswith("; W/2, W/3 not restarted")
 
 
 def test__agent_that_ends_already__restarts_nobody() -> None:
@@ -171,9 +171,9 @@ def test__events__say_what_becomes_of_it() -> None:
     assert news(story, RestartRolling(members=names(1, 2))) == ["of W/1, W/2"]
     before = story.group
     story.exited(1).spawned(1).exited(1)
-    told = [event.reason for event in events_between(before, story.group, agent="W", at=0.0) if event.subject == "W"]
-    assert told == [f"aborted: {story.group.rollout.aborted}"]
+    told = [event.reason for event in list_group_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
+    assert told == [f"aborted: {story.group.rollout.abort_reason}"]
     before = rolling(story.serving(1), 1).group
     story.exited(1).serving(1)
-    told = [event.reason for event in events_between(before, story.group, agent="W", at=0.0) if event.subject == "W"]
+    told = [event.reason for event in list_group_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
     assert told == ["every member serves again"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quaestor_actors.core.agent.rules import rules_of
+from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, StopSpec
 
@@ -12,7 +12,7 @@ AGENT = AgentSpec(agent_type="Worker", executable="/bin/worker")
 
 def settings_of(agent: AgentSpec) -> tuple[float, float, float]:
     """Return the timeout and the interval of checks, and the deadline of a stop."""
-    rules = rules_of(agent, CLUSTER, processors=1)
+    rules = build_member_rules(agent, CLUSTER, cpu_count=1)
     return rules.response_timeout_s, rules.probe_interval_s, rules.shutdown_deadline_s
 
 

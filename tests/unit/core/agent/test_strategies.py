@@ -8,7 +8,7 @@ from typing import Self
 import pytest
 from support.agent_story import AgentStory
 
-from quaestor_actors.core.agent.state import MemberFact, Phase
+from quaestor_actors.core.agent.state import AgentPhase, MemberFactReported
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     Fact,
@@ -17,14 +17,14 @@ from quaestor_actors.core.member.state import (
     MemberRules,
     MemberState,
     ProcessExited,
-    Spawn,
     SpawnFailed,
+    SpawnProcess,
     StartRequested,
     StopProbe,
     StopRequested,
-    Terminate,
+    TerminateProcess,
 )
-from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy, own_draw
+from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy, derive_random_for_name
 
 RULES = MemberRules(
     shutdown_deadline_s=45.0,
@@ -45,9 +45,9 @@ class Story(AgentStory):
     def __init__(self, rules: MemberRules = RULES, *, members: int = 1, draw: float = 0.5) -> None:
         super().__init__(rules, members=members, draw=draw)
 
-    def end(self, number: int, reason: str = "killed by SIGKILL", *, normal: bool = False) -> MemberFact:
-        fact = ProcessExited(incarnation=self.member(number).incarnation, reason=reason, normal=normal)
-        return MemberFact(member_id=f"W/{number}", fact=fact)
+    def end(self, number: int, reason: str = "killed by SIGKILL", *, normal: bool = False) -> MemberFactReported:
+        fact = ProcessExited(incarnation=self.member(number).incarnation, reason=reason, is_normal=normal)
+        return MemberFactReported(member_id=f"W/{number}", fact=fact)
 
     def exited(self, number: int = 1, reason: str = "killed by SIGKILL", *, normal: bool = False) -> Self:
         return self.feed(self.end(number, reason, normal=normal))
@@ -97,7 +97,7 @@ def test__stopped_by_hand__any_type__stays_stopped(kind: RestartType, normal: bo
     )
     story = Story(rules, members=2).serving(1, 2).fact(1, StopRequested()).exited(1, normal=normal)
     assert story.states == [STOPPED, SERVING]
-    assert (story.group.phase, story.member().completed) == (Phase.RUNNING, False)
+    assert (story.group.phase, story.member().completed) == (AgentPhase.RUNNING, False)
 
 
 def test__not_restarted__temporary__says_so() -> None:
@@ -109,7 +109,7 @@ def test__exit__serving__is_withdrawn_and_replaced_at_once() -> None:
     assert Story().serving().exited().effects == (
         DeregisterMember(member_id="W/1", incarnation=1, port=5161),
         StopProbe(member_id="W/1", incarnation=1),
-        Spawn(member_id="W/1", incarnation=2),
+        SpawnProcess(member_id="W/1", incarnation=2),
     )
 
 
@@ -144,7 +144,7 @@ def test__second_failure_in_a_row__backs_off_and_the_third_waits_longer() -> Non
     story = Story().serving().exited().serving().exited()
     assert (story.states, story.member().deadline) == ([BACKING_OFF], 100.5)
     assert "failure 2 in a row, next try after 0.5 s" in story.member().reason
-    assert story.time(0.5).effects == (Spawn(member_id="W/1", incarnation=3),)
+    assert story.time(0.5).effects == (SpawnProcess(member_id="W/1", incarnation=3),)
     assert story.serving().exited().member().deadline == story.now + 1.0
 
 
@@ -157,11 +157,11 @@ def test__backoff__jitter__stays_within_its_part(draw: float) -> None:
 
 
 def test__backoff__same_draw__differs_between_members() -> None:
-    assert own_draw(0.5, "Worker/1") != own_draw(0.5, "Worker/2")
+    assert derive_random_for_name(0.5, "Worker/1") != derive_random_for_name(0.5, "Worker/2")
 
 
 def test__backoff__many_failures__stays_at_the_cap() -> None:
-    assert RULES.backoff.delay_s(10_000) == 4.0
+    assert RULES.backoff.compute_delay_s(10_000) == 4.0
 
 
 def test__stable_period_of_serving__forgives_failures() -> None:
@@ -180,7 +180,7 @@ def failed_for_good(rules: MemberRules = RULES, *, members: int = 1) -> Story:
 
 def test__failed_starts__reach_the_limit__member_is_given_up_alone_with_a_sentence() -> None:
     story = failed_for_good(members=2)
-    assert (story.states, story.group.phase) == ([FAILED, SERVING], Phase.RUNNING)
+    assert (story.states, story.group.phase) == ([FAILED, SERVING], AgentPhase.RUNNING)
     assert story.member().reason == "no such file; given up after 3 failed starts in a row"
     assert story.member().deadline is None
 
@@ -211,31 +211,31 @@ def test__start_by_hand__backing_off__starts_at_once() -> None:
 def test__one_for_one__exit__touches_nobody_else() -> None:
     story = Story(members=3).serving(1, 2, 3).exited(2)
     assert story.states == [SERVING, STARTING, SERVING]
-    assert story.group.held == frozenset()
+    assert story.group.held_members == frozenset()
 
 
 def test__one_for_all__exit__stops_all_others_in_reverse_order() -> None:
     story = Story(ALL, members=4).serving(1, 2, 3, 4).exited(2)
     assert story.states == [STOPPING, PENDING, STOPPING, STOPPING]
-    assert story.of(Terminate) == ["W/4", "W/3", "W/1"]
+    assert story.of(TerminateProcess) == ["W/4", "W/3", "W/1"]
     assert story.member(3).reason == "restarted with W/2 (one_for_all)"
 
 
 def test__one_for_all__all_have_ended__start_together_in_order() -> None:
     story = Story(ALL, members=3).serving(1, 2, 3).exited(1).exited(3)
-    assert story.of(Spawn) == []
+    assert story.of(SpawnProcess) == []
     story.exited(2)
-    assert story.of(Spawn) == ["W/1", "W/2", "W/3"]
-    assert story.group.held == frozenset()
+    assert story.of(SpawnProcess) == ["W/1", "W/2", "W/3"]
+    assert story.group.held_members == frozenset()
     assert [member.failures for member in story.group.members.values()] == [1, 0, 0]
 
 
 def test__rest_for_one__exit__stops_only_those_after_it() -> None:
     story = Story(REST, members=4).serving(1, 2, 3, 4).exited(2)
     assert story.states == [SERVING, PENDING, STOPPING, STOPPING]
-    assert story.of(Terminate) == ["W/4", "W/3"]
-    assert story.exited(3).of(Spawn) == []
-    assert story.exited(4).of(Spawn) == ["W/2", "W/3", "W/4"]
+    assert story.of(TerminateProcess) == ["W/4", "W/3"]
+    assert story.exited(3).of(SpawnProcess) == []
+    assert story.exited(4).of(SpawnProcess) == ["W/2", "W/3", "W/4"]
 
 
 def test__rest_for_one__exit_of_the_last__touches_nobody_else() -> None:
@@ -245,21 +245,21 @@ def test__rest_for_one__exit_of_the_last__touches_nobody_else() -> None:
 def test__rest_for_one__an_earlier_one_ends_meanwhile__all_after_it_wait() -> None:
     story = Story(REST, members=3).serving(1, 2, 3).exited(2).exited(1)
     assert story.states == [PENDING, PENDING, STOPPING]
-    assert story.exited(3).of(Spawn) == ["W/1", "W/2", "W/3"]
+    assert story.exited(3).of(SpawnProcess) == ["W/1", "W/2", "W/3"]
 
 
 @pytest.mark.parametrize("rules", [ALL, REST])
 def test__held__culprit_backs_off__all_wait_for_it(rules: MemberRules) -> None:
     story = Story(rules, members=2).serving(1, 2).exited(1).exited(2).serving(1, 2).exited(1).exited(2)
     assert story.states == [BACKING_OFF, PENDING]
-    assert story.of(Spawn) == []
-    assert story.time(0.5).of(Spawn) == ["W/1", "W/2"]
+    assert story.of(SpawnProcess) == []
+    assert story.time(0.5).of(SpawnProcess) == ["W/1", "W/2"]
 
 
 def test__held__culprit_stopped_by_hand__the_others_start() -> None:
     story = Story(ALL, members=2).serving(1, 2).exited(1).exited(2).serving(1, 2).exited(1).exited(2)
     story.fact(1, StopRequested())
-    assert (story.states, story.of(Spawn)) == ([STOPPED, STARTING], ["W/2"])
+    assert (story.states, story.of(SpawnProcess)) == ([STOPPED, STARTING], ["W/2"])
 
 
 def test__held__sibling_started_by_hand__waits_for_the_others() -> None:
@@ -280,7 +280,7 @@ def test__strategy__temporary_members__end_without_touching_others(rules: Member
 
 def test__strategy__member_given_up__gives_up_all() -> None:
     story = Story(replace(ALL, startup_retries=1), members=2).serving(2).failed_to_spawn(1)
-    assert (story.states, story.group.phase) == ([FAILED, STOPPING], Phase.GAVE_UP)
+    assert (story.states, story.group.phase) == ([FAILED, STOPPING], AgentPhase.GAVE_UP)
     assert story.exited(2).states == [FAILED, FAILED]
 
 
@@ -292,14 +292,14 @@ LIMITED = replace(RULES, intensity=Intensity(limit=2, period_s=10))
 
 def test__intensity__exactly_the_limit__is_allowed() -> None:
     story = Story(LIMITED, members=3).serving(1, 2, 3).exited(1).exited(2)
-    assert (story.group.phase, story.states) == (Phase.RUNNING, [STARTING, STARTING, SERVING])
+    assert (story.group.phase, story.states) == (AgentPhase.RUNNING, [STARTING, STARTING, SERVING])
 
 
 def test__intensity__one_more_than_the_limit__gives_up_with_a_sentence() -> None:
     story = Story(LIMITED, members=4).serving(1, 2, 3, 4).exited(1).exited(2).exited(3)
     why = "W/3: killed by SIGKILL; 3 restarts within 10 s (limit 2)"
-    assert (story.group.phase, story.group.reason) == (Phase.GAVE_UP, why)
-    assert story.of(Spawn) == []
+    assert (story.group.phase, story.group.reason) == (AgentPhase.GAVE_UP, why)
+    assert story.of(SpawnProcess) == []
     for number in (1, 2):
         story.failed_to_spawn(number)
     story.exited(4)
@@ -311,19 +311,19 @@ def test__intensity__one_more_than_the_limit__gives_up_with_a_sentence() -> None
 def test__intensity__window_slides__does_not_give_up() -> None:
     story = Story(LIMITED, members=1).serving()
     for _ in range(5):
-        assert story.time(6).exited().time(0.5).serving().group.phase is Phase.RUNNING
+        assert story.time(6).exited().time(0.5).serving().group.phase is AgentPhase.RUNNING
 
 
 @pytest.mark.parametrize("rules", [ALL, REST])
 def test__intensity__group_that_ends_at_once__counts_one_restart(rules: MemberRules) -> None:
     story = Story(replace(rules, intensity=Intensity(limit=1, period_s=10)), members=3).serving(1, 2, 3)
     story.feed(story.end(1), story.end(2), story.end(3))
-    assert (story.group.phase, story.states) == (Phase.RUNNING, [STARTING] * 3)
+    assert (story.group.phase, story.states) == (AgentPhase.RUNNING, [STARTING] * 3)
 
 
 def test__intensity__members_that_end_at_once_alone__count_one_each() -> None:
     story = Story(LIMITED, members=3).serving(1, 2, 3)
-    assert story.feed(*(story.end(number) for number in (1, 2, 3))).group.phase is Phase.GAVE_UP
+    assert story.feed(*(story.end(number) for number in (1, 2, 3))).group.phase is AgentPhase.GAVE_UP
 
 
 def test__gave_up__member_stopped_by_hand__keeps_being_stopped() -> None:
@@ -335,7 +335,7 @@ def test__gave_up__member_stopped_by_hand__keeps_being_stopped() -> None:
 def test__gave_up__start_by_hand__runs_again_with_no_restarts_counted() -> None:
     story = Story(replace(LIMITED, intensity=Intensity(limit=0, period_s=9)), members=2).serving(1, 2).exited(1)
     story.exited(2).fact(1, StartRequested())
-    assert (story.group.phase, story.group.restarts, story.states) == (Phase.RUNNING, (), [STARTING, FAILED])
+    assert (story.group.phase, story.group.restart_times, story.states) == (AgentPhase.RUNNING, (), [STARTING, FAILED])
 
 
 @pytest.mark.parametrize("first", [1, 2])
@@ -343,15 +343,15 @@ def test__gave_up__started_by_hand_one_after_the_other__no_failed_member_waits_f
     first: int,
 ) -> None:
     story = Story(replace(ALL, startup_retries=1), members=2).serving(2).failed_to_spawn(1).exited(2)
-    assert (story.states, story.group.phase) == ([FAILED, FAILED], Phase.GAVE_UP)
+    assert (story.states, story.group.phase) == ([FAILED, FAILED], AgentPhase.GAVE_UP)
     story.fact(first, StartRequested()).serving(first).exited(first).serving(first).exited(first)
     assert (story.member(first).state, story.member(3 - first).state) == (BACKING_OFF, FAILED)
-    assert story.fact(3 - first, StartRequested()).of(Spawn) == [f"W/{3 - first}"]
+    assert story.fact(3 - first, StartRequested()).of(SpawnProcess) == [f"W/{3 - first}"]
 
 
 def test__essential__member_given_up__gives_up_the_agent() -> None:
     story = failed_for_good(replace(RULES, essential=True), members=2)
-    assert story.group.phase is Phase.GAVE_UP
+    assert story.group.phase is AgentPhase.GAVE_UP
     assert story.group.reason == "W/1: no such file; given up after 3 failed starts in a row"
 
 
@@ -360,17 +360,17 @@ ONCE = replace(RULES, restart=TRANSIENT)
 
 def test__auto_shutdown__any__the_first_normal_end_ends_all() -> None:
     story = Story(replace(ONCE, auto_shutdown=AutoShutdown.ANY_SIGNIFICANT), members=2).serving(1, 2)
-    assert story.exited(1, "exited with code 1").group.phase is Phase.RUNNING
+    assert story.exited(1, "exited with code 1").group.phase is AgentPhase.RUNNING
     story.serving(1).exited(1, "exited with code 0", normal=True)
-    assert (story.group.phase, story.states) == (Phase.DONE, [STOPPED, STOPPING])
+    assert (story.group.phase, story.states) == (AgentPhase.DONE, [STOPPED, STOPPING])
     assert story.exited(2).states == [STOPPED, STOPPED]
 
 
 def test__auto_shutdown__all__the_last_normal_end_ends_all() -> None:
     story = Story(replace(ONCE, auto_shutdown=AutoShutdown.ALL_SIGNIFICANT), members=2).serving(1, 2)
-    assert story.exited(1, normal=True).group.phase is Phase.RUNNING
-    assert story.exited(2, normal=True).group.phase is Phase.DONE
+    assert story.exited(1, normal=True).group.phase is AgentPhase.RUNNING
+    assert story.exited(2, normal=True).group.phase is AgentPhase.DONE
 
 
 def test__auto_shutdown__never__runs_on() -> None:
-    assert Story(ONCE).serving().exited(1, normal=True).group.phase is Phase.RUNNING
+    assert Story(ONCE).serving().exited(1, normal=True).group.phase is AgentPhase.RUNNING

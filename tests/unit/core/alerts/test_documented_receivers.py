@@ -9,12 +9,12 @@ from typing import Any
 from support.alert_receivers import webhook
 from testbed.cluster import ROOT
 
-from quaestor_actors.adapters.alerts import sending
-from quaestor_actors.adapters.alerts.outcome import Outcome
+from quaestor_actors.adapters.alerts import sender_process
+from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.alerts.incidents import Action, Incident, Tell, Trouble
-from quaestor_actors.core.alerts.message import Message, to_document, worded
-from quaestor_actors.core.alerts.placeholders import NAMES
+from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
+from quaestor_actors.core.alerts.message import AlertMessage, build_message, to_document
+from quaestor_actors.core.alerts.placeholders import PLACEHOLDER_NAMES
 from quaestor_actors.core.spec import IncidentKind
 
 PAGE = (ROOT / "docs" / "alerts.md").read_text(encoding="utf-8")
@@ -22,21 +22,21 @@ EXAMPLES = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
 KEY = "0123456789abcdef0123456789abcdef"
 
 
-def message(action: Action = Action.TRIGGER) -> Message:
+def message(action: AlertAction = AlertAction.TRIGGER) -> AlertMessage:
     """Return a message with the longest texts that there are."""
     subjects = tuple(f"{'W' * 60}/{number}@{'h' * 60}" for number in range(300))
     troubles = tuple(
-        Trouble(
+        AlertCondition(
             subject=each, kind=IncidentKind.GIVEN_UP, since=0.0, reason=f'{chr(65 + at % 9)} <!channel> "{"r" * 999}'
         )
         for at, each in enumerate(subjects)
     )
     incident = Incident(subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, stages=frozenset())
-    tell = Tell(action=action, incident=incident, troubles=troubles if action is Action.TRIGGER else ())
-    return worded(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, at=60.0)
+    tell = SendAlert(action=action, incident=incident, conditions=troubles if action is AlertAction.TRIGGER else ())
+    return build_message(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, at=60.0)
 
 
-def sent(folder: Path, name: str, found: Message) -> Any:
+def sent(folder: Path, name: str, found: AlertMessage) -> Any:
     """Send a message by the example with this receiver, and return what a server on loopback gets in its place."""
     (example,) = (each for each in EXAMPLES if f"\n    {name}:" in each)
     with webhook() as server:
@@ -47,7 +47,7 @@ def sent(folder: Path, name: str, found: Message) -> Any:
         loaded = load_cluster(folder, environ={})
         assert not loaded.warnings
         (receiver,) = loaded.spec.notify
-        assert sending._send(receiver, found) == Outcome()
+        assert sender_process._deliver(receiver, found) == DeliveryOutcome()
     return server.documents[0]
 
 
@@ -68,7 +68,7 @@ def test__teams__gets_an_adaptive_card(tmp_path: Path) -> None:
 
 
 def test__pagerduty__gets_an_event_and_its_end(tmp_path: Path) -> None:
-    begin, end = (sent(tmp_path, "pagerduty", message(action)) for action in (Action.TRIGGER, Action.RESOLVE))
+    begin, end = (sent(tmp_path, "pagerduty", message(action)) for action in (AlertAction.TRIGGER, AlertAction.RESOLVE))
     assert (begin["event_action"], end["event_action"]) == ("trigger", "resolve")
     assert begin["routing_key"] == KEY
     assert begin["dedup_key"] == end["dedup_key"]
@@ -91,4 +91,4 @@ def test__table__has_all_fields_and_placeholders() -> None:
     rows = re.findall(r"^\| (`\w+`(?:, `\w+`)*) \| (`\{.*?\}`) \|", PAGE, re.MULTILINE)
     fields = [name for fields, _ in rows for name in re.findall(r"\w+", fields)]
     assert fields == [name.lower() for _, places in rows for name in re.findall(r"\w+", places)]
-    assert set(fields) == {name.lower() for name in NAMES} == to_document(message()).keys()
+    assert set(fields) == {name.lower() for name in PLACEHOLDER_NAMES} == to_document(message()).keys()

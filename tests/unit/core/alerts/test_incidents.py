@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quaestor_actors.core.alerts.incidents import (
-    GATHER_S,
-    PAUSE_S,
-    RESTORED_S,
-    Action,
-    Seen,
-    State,
-    Tell,
-    Trouble,
-    decide,
+    GROUPING_WINDOW_S,
+    MIN_ALERT_INTERVAL_S,
+    RESTART_GRACE_S,
+    AlertAction,
+    AlertCondition,
+    ConditionsObserved,
+    IncidentState,
+    SendAlert,
+    decide_alerts,
 )
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
@@ -25,15 +25,17 @@ GIVEN_UP, UNHEALTHY = IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY
 class Story:
     """A receiver, and what it has heard."""
 
-    def __init__(self, receiver: ReceiverSpec | None = None, state: State | None = None) -> None:
+    def __init__(self, receiver: ReceiverSpec | None = None, state: IncidentState | None = None) -> None:
         self.receiver = receiver or ReceiverSpec(name="r", program=("page",))
-        self.state = state or State()
+        self.state = state or IncidentState()
         self.now = 0.0
 
-    def see(self, *troubles: Trouble, unsure: Iterable[str] = (), is_last: bool = False) -> list[str]:
+    def see(self, *troubles: AlertCondition, unsure: Iterable[str] = (), is_last: bool = False) -> list[str]:
         """Return the messages about an observation, as `ACTION SUBJECTS`."""
-        seen = Seen(troubles=troubles, unsure=frozenset(unsure), at=EPOCH + self.now, is_last=is_last)
-        self.state, told = decide(self.state, seen, self.now, self.receiver)
+        seen = ConditionsObserved(
+            conditions=troubles, uncertain_subjects=frozenset(unsure), at=EPOCH + self.now, is_last=is_last
+        )
+        self.state, told = decide_alerts(self.state, seen, self.now, self.receiver)
         return [f"{tell.action} {' '.join(subjects_of(tell))}" for tell in told]
 
     def wait(self, seconds: float) -> None:
@@ -41,14 +43,14 @@ class Story:
         self.now += seconds
 
 
-def subjects_of(tell: Tell) -> list[str]:
+def subjects_of(tell: SendAlert) -> list[str]:
     """Return what a message is about."""
-    return [each.subject for each in tell.troubles] or list(tell.incident.subjects)
+    return [each.subject for each in tell.conditions] or list(tell.incident.subjects)
 
 
-def trouble(subject: str, kind: IncidentKind = GIVEN_UP, *, since: float = 0.0, stage: str = "") -> Trouble:
+def trouble(subject: str, kind: IncidentKind = GIVEN_UP, *, since: float = 0.0, stage: str = "") -> AlertCondition:
     """Return a trouble that began at this time of the story."""
-    return Trouble(
+    return AlertCondition(
         subject=subject,
         kind=kind,
         since=EPOCH + since,
@@ -62,7 +64,7 @@ def trouble(subject: str, kind: IncidentKind = GIVEN_UP, *, since: float = 0.0, 
 def test__members_given_up_together__are_one_message_and_one_when_all_are_well() -> None:
     story = Story()
     assert story.see(trouble("W/1")) == []
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     assert story.see(trouble("W/1"), trouble("W/2")) == ["trigger W/1 W/2"]
     story.wait(1)
     assert story.see(trouble("W/2")) == []
@@ -73,14 +75,14 @@ def test__members_given_up_together__are_one_message_and_one_when_all_are_well()
 def test__others_given_up_soon_after__share_the_next_message() -> None:
     story = Story()
     story.see(trouble("W/0"))
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     story.see(trouble("W/0"))
     heard = []
     for number in range(1, 100):
-        story.wait(PAUSE_S / 100)
+        story.wait(MIN_ALERT_INTERVAL_S / 100)
         heard += story.see(*(trouble(f"W/{each}") for each in range(number + 1)))
     assert heard == []
-    story.wait(PAUSE_S)
+    story.wait(MIN_ALERT_INTERVAL_S)
     (message,) = story.see(*(trouble(f"W/{each}") for each in range(100)))
     assert message.split()[1:] == [f"W/{each}" for each in range(1, 100)]
 
@@ -97,7 +99,7 @@ def test__member_that_recovers_in_time__alerts_nobody() -> None:
 def test__member_that_serves_when_its_time_has_come__is_not_told() -> None:
     story = Story()
     assert story.see(trouble("W/1", UNHEALTHY)) == []
-    story.wait(60 + GATHER_S)
+    story.wait(60 + GROUPING_WINDOW_S)
     assert story.see(unsure=["W/1"]) == []
     assert story.see() == []
 
@@ -117,16 +119,16 @@ def test__member_that_crashes_again_and_again__is_one_incident() -> None:
 def test__unhealthy_member_that_is_given_up__is_told_once_more() -> None:
     story = Story()
     story.see(trouble("W/1", UNHEALTHY))
-    story.wait(60 + GATHER_S)
+    story.wait(60 + GROUPING_WINDOW_S)
     assert story.see(trouble("W/1", UNHEALTHY)) == ["trigger W/1"]
-    story.wait(PAUSE_S)
+    story.wait(MIN_ALERT_INTERVAL_S)
     assert story.see(trouble("W/1")) == []
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     assert story.see(trouble("W/1")) == ["trigger W/1"]
     # An operator has started it, and it fails again.
-    story.wait(PAUSE_S)
+    story.wait(MIN_ALERT_INTERVAL_S)
     assert story.see(trouble("W/1", UNHEALTHY)) == []
-    story.wait(2 * PAUSE_S)
+    story.wait(2 * MIN_ALERT_INTERVAL_S)
     assert story.see(trouble("W/1", UNHEALTHY)) == []
     assert story.see() == ["resolve W/1"]
 
@@ -135,21 +137,21 @@ def test__another_failed_configuration__is_told_once_more() -> None:
     story = Story()
     first, second = (trouble("configuration", IncidentKind.DEPLOY_FAILED, stage=stage) for stage in "78")
     story.see(first)
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     assert story.see(first) == ["trigger configuration"]
-    story.wait(PAUSE_S)
+    story.wait(MIN_ALERT_INTERVAL_S)
     assert story.see(unsure=["configuration"]) == []
     story.see(second)
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     assert story.see(second) == ["trigger configuration"]
 
 
 def test__receiver__hears_only_of_what_concerns_it() -> None:
     story = Story(ReceiverSpec(name="r", program=("page",), incidents=(GIVEN_UP,), agents=("W",), unhealthy_s=0))
     story.see(trouble("W/1", UNHEALTHY), trouble("X/1"))
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     assert story.see(trouble("W/1", UNHEALTHY), trouble("X/1"), trouble("W/2")) == []
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     assert story.see(trouble("W/1", UNHEALTHY), trouble("X/1"), trouble("W/2")) == ["trigger W/2"]
     # It is not well, although this receiver does not want to hear of unhealthy members.
     assert story.see(trouble("W/2", UNHEALTHY)) == []
@@ -163,15 +165,15 @@ def test__cluster_that_ends__waits_for_nothing() -> None:
 def test__restart__ends_no_incident_before_all_have_reported() -> None:
     story = Story()
     story.see(trouble("W/1"))
-    story.wait(GATHER_S)
+    story.wait(GROUPING_WINDOW_S)
     story.see(trouble("W/1"))
-    successor = Story(state=State(incidents=story.state.incidents, restored_at=0.0))
+    successor = Story(state=IncidentState(incidents=story.state.incidents, restored_at=0.0))
     assert successor.see() == []
-    successor.wait(RESTORED_S - 1)
+    successor.wait(RESTART_GRACE_S - 1)
     assert successor.see(trouble("W/1")) == []
     successor.wait(1)
     assert successor.see() == ["resolve W/1"]
 
 
 def test__actions__are_those_of_pagerduty() -> None:
-    assert [each.value for each in Action] == ["trigger", "resolve"]
+    assert [each.value for each in AlertAction] == ["trigger", "resolve"]

@@ -6,15 +6,15 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule
 
 from quaestor_actors.core.alerts.incidents import (
-    GATHER_S,
-    PAUSE_S,
-    RESTORED_S,
-    Action,
+    GROUPING_WINDOW_S,
+    MIN_ALERT_INTERVAL_S,
+    RESTART_GRACE_S,
+    AlertAction,
+    AlertCondition,
+    ConditionsObserved,
     Incident,
-    Seen,
-    State,
-    Trouble,
-    decide,
+    IncidentState,
+    decide_alerts,
 )
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
@@ -29,8 +29,8 @@ class Hearing(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.now = 0.0
-        self.state = State()
-        self.troubles: dict[str, Trouble] = {}
+        self.state = IncidentState()
+        self.troubles: dict[str, AlertCondition] = {}
         self.unsure: set[str] = set()
         self.open: dict[str, Incident] = {}
         """The beliefs of the receiver, by subject."""
@@ -52,7 +52,7 @@ class Hearing(RuleBasedStateMachine):
         self.unsure.discard(subject)
         self.failed.add(subject)
         is_delayed = kind is IncidentKind.UNHEALTHY
-        self.troubles[subject] = Trouble(
+        self.troubles[subject] = AlertCondition(
             subject=subject, kind=kind, since=since, reason="", agent="W", is_delayed=is_delayed
         )
         self._look()
@@ -76,12 +76,12 @@ class Hearing(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        self.state = State(incidents=self.state.incidents, restored_at=self.now)
+        self.state = IncidentState(incidents=self.state.incidents, restored_at=self.now)
 
     @rule()
     def wait_for_long(self) -> None:
         for _ in range(5):
-            self.now += max(UNHEALTHY_S + GATHER_S, PAUSE_S, RESTORED_S)
+            self.now += max(UNHEALTHY_S + GROUPING_WINDOW_S, MIN_ALERT_INTERVAL_S, RESTART_GRACE_S)
             self._look()
         assert self.open.keys() >= self.troubles.keys(), "something stays silent"
         for subject, trouble in self.troubles.items():
@@ -90,21 +90,23 @@ class Hearing(RuleBasedStateMachine):
         assert all(lasting & set(each.subjects) for each in self.open.values()), "something does not end"
 
     def _look(self) -> None:
-        seen = Seen(troubles=tuple(self.troubles.values()), unsure=frozenset(self.unsure), at=self.now)
-        self.state, told = decide(self.state, seen, self.now, RECEIVER)
+        seen = ConditionsObserved(
+            conditions=tuple(self.troubles.values()), uncertain_subjects=frozenset(self.unsure), at=self.now
+        )
+        self.state, told = decide_alerts(self.state, seen, self.now, RECEIVER)
         for tell in told:
             subjects = set(tell.incident.subjects)
-            if tell.action is Action.RESOLVE:
+            if tell.action is AlertAction.RESOLVE:
                 assert not subjects & (self.troubles.keys() | self.unsure), "it is not over"
                 assert subjects <= self.open.keys(), "nobody knows of it"
                 for subject in subjects:
                     del self.open[subject]
                 self.failed -= subjects
                 continue
-            assert {each.subject for each in tell.troubles} <= self.failed, "nothing was wrong"
-            kind = tell.troubles[0].kind
-            last = self.told_at.get(kind, -PAUSE_S)
-            is_calm = self.now == last or self.now >= last + PAUSE_S
+            assert {each.subject for each in tell.conditions} <= self.failed, "nothing was wrong"
+            kind = tell.conditions[0].kind
+            last = self.told_at.get(kind, -MIN_ALERT_INTERVAL_S)
+            is_calm = self.now == last or self.now >= last + MIN_ALERT_INTERVAL_S
             assert is_calm or self.state.restored_at >= last, "too many messages"
             self.told_at[kind] = self.now
             for subject in subjects:

@@ -8,7 +8,7 @@ import pytest
 
 from quaestor_actors.core.backup import changes
 from quaestor_actors.core.backup.contents import JobName
-from quaestor_actors.core.job.record import Due, Record, Run, restore_record
+from quaestor_actors.core.job.record import DueRun, JobHistory, JobRun, restore_record
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.revision_offset import choose_offset
@@ -19,33 +19,35 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Put
 @pytest.mark.parametrize("key", ["pear", "/", "a//b/c/d", "%2F"])
 def test__value__has_its_name_again_from_its_key(state: str, key: str):
     name = ValueName("shop/1%", state, key)
-    assert keys.parse_value(name.path) == name
+    assert keys.parse_value_key(name.path) == name
 
 
-@pytest.mark.parametrize("key", [keys.slot_prefix(7, "daemon") + "1", f"{keys.VALUES}shop", f"{keys.VALUES}/shop/a"])
+@pytest.mark.parametrize(
+    "key", [keys.build_slot_prefix(7, "daemon") + "1", f"{keys.VALUES_PREFIX}shop", f"{keys.VALUES_PREFIX}/shop/a"]
+)
 def test__other_keys__are_no_values(key: str):
-    assert keys.parse_value(key) is None
+    assert keys.parse_value_key(key) is None
 
 
 def test__batches__fit_a_transaction_by_number_and_by_size():
     small, large = Put(key="a", value="1"), Put(key="b", value="ä" * 500_000)
-    sizes = [len(batch) for batch in changes.divide([*[small] * MAX_OPERATIONS, large, large, small])]
+    sizes = [len(batch) for batch in changes.split_into_batches([*[small] * MAX_OPERATIONS, large, large, small])]
     assert sizes == [MAX_OPERATIONS - 1, 1, 1, 1, 1]
 
 
 def test__job_on_another_host__takes_a_paused_record_first():
-    paused, active = Record(paused="by hand"), Record()
+    paused, active = JobHistory(paused="by hand"), JobHistory()
     saved = {JobName("Sweep", "a1"): paused, JobName("Sweep", "a2"): active}
     jobs = [JobName("Sweep", "a2"), JobName("Sweep"), JobName("New")]
     assert changes.assign_records(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
 
 
 def test__restored_record__starts_no_run_and_keeps_the_present_one():
-    old, new = Run(number=7, outcome="running", at=10.0), Run(number=1, outcome="running", at=900.0)
-    saved = Record(schedule="old", covered=((0.0, 10.0),), runs=(old,), due=Due(at=None, reason="by hand"))
-    restored = restore_record(saved, Record(schedule="new", covered=((800.0, 900.0),), runs=(new,)))
+    old, new = JobRun(number=7, outcome="running", at=10.0), JobRun(number=1, outcome="running", at=900.0)
+    saved = JobHistory(schedule="old", covered=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand"))
+    restored = restore_record(saved, JobHistory(schedule="new", covered=((800.0, 900.0),), runs=(new,)))
     assert (restored.schedule, restored.covered, restored.due) == ("new", ((800.0, 900.0),), None)
-    assert (restored.runs[0].outcome, restored.running) == ("unknown", replace(new, number=8))
+    assert (restored.runs[0].outcome, restored.current_run) == ("unknown", replace(new, number=8))
     assert restore_record(saved, saved).runs == (old,)
 
 

@@ -6,13 +6,13 @@ from collections import Counter
 
 from quaestor_actors.core.balancing import load_schedule
 from quaestor_actors.core.balancing.load_schedule import (
-    Ask,
     Effect,
-    Fail,
-    LoadAnswer,
+    LoadPollResult,
     LoadSchedule,
+    MarkLoadUnknown,
+    PollLoad,
     WakeUp,
-    WatchEnd,
+    WatchEndReason,
     WatchLoad,
 )
 
@@ -40,14 +40,14 @@ class World:
                 case WakeUp(at):
                     assert at >= self.now - EPSILON_S
                     self.wake_at = at
-                case Fail(key, reason):
+                case MarkLoadUnknown(key, reason):
                     assert key in self.started
                     self.failures.append((key, reason))
                 case WatchLoad(key):
                     assert key in self.started - self.watched
                     self.watched.add(key)
                     self._call(key, effect)
-                case Ask(key):
+                case PollLoad(key):
                     assert key in self.started - self.asked
                     self.asked.add(key)
                     self._call(key, effect)
@@ -60,33 +60,33 @@ class World:
 
     def start(self, *keys: int) -> None:
         for key in keys:
-            self.stop(key)
+            self.stop_monitoring(key)
             self.started.add(key)
             self.contact[key] = self.now
             self.do(self.schedule.start(key, now=self.now))
 
-    def stop(self, key: int) -> None:
-        self.schedule.stop(key)
+    def stop_monitoring(self, key: int) -> None:
+        self.schedule.stop_monitoring(key)
         for place in (self.started, self.watched, self.asked):
             place.discard(key)
 
     def hear(self, *keys: int) -> None:
         for key in keys:
             self.contact[key] = self.now
-            self.schedule.heard(key, now=self.now)
+            self.schedule.on_load_reported(key, now=self.now)
 
-    def end_watch(self, key: int, end: WatchEnd) -> None:
+    def end_watch(self, key: int, end: WatchEndReason) -> None:
         self.watched.remove(key)
         self.contact[key] = self.now
-        self.do(self.schedule.watch_ended(key, end, reason=str(end), now=self.now))
+        self.do(self.schedule.on_watch_ended(key, end, reason=str(end), now=self.now))
 
-    def answer(self, key: int, answer: LoadAnswer = LoadAnswer.REPORT) -> None:
+    def answer(self, key: int, answer: LoadPollResult = LoadPollResult.REPORT) -> None:
         self.asked.remove(key)
         self.contact[key] = self.now
-        self.do(self.schedule.answered(key, answer, reason=str(answer), now=self.now))
+        self.do(self.schedule.on_poll_ended(key, answer, reason=str(answer), now=self.now))
 
-    def demand(self) -> None:
-        self.do(self.schedule.demand(now=self.now))
+    def record_demand(self) -> None:
+        self.do(self.schedule.record_demand(now=self.now))
 
     def pass_time(self, duration_s: float, *, answers: bool = False, demand: bool = False) -> None:
         """Let time pass.
@@ -96,11 +96,11 @@ class World:
         end = self.now + duration_s
         while True:
             if demand:
-                self.demand()
+                self.record_demand()
             if answers:
                 for key in sorted(self.asked):
                     self.answer(key)
-            step = min(end, self.now + load_schedule.DEMAND_S / 2) if demand else end
+            step = min(end, self.now + load_schedule.DEMAND_WINDOW_S / 2) if demand else end
             if self.wake_at is None or self.wake_at > step:
                 self.now = step
                 if step >= end:
@@ -110,7 +110,7 @@ class World:
             self.do(self.schedule.wake(now=self.now))
 
     def asks(self, *, since: float = 0.0) -> Counter[int]:
-        return Counter(call.key for at, call in self.calls if at >= since and isinstance(call, Ask))
+        return Counter(call.key for at, call in self.calls if at >= since and isinstance(call, PollLoad))
 
     def watches(self, *, since: float = 0.0) -> Counter[int]:
         return Counter(call.key for at, call in self.calls if at >= since and isinstance(call, WatchLoad))

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from support.live_view_story import IDLE, Story, registration
 
-from quaestor_actors.core.balancing.live_view import HealthChanged, LoadFailed, LoadReported, LocationWithheld
+from quaestor_actors.core.balancing.live_view import HealthChanged, LoadReported, LoadRequestFailed, LocationWithheld
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 
 ONE, TWO = registration(1), registration(2)
 
 
-def busy(one: Registration) -> LoadFailed:
-    return LoadFailed(registration=one, reason="no load report within 2 s", is_busy=True)
+def busy(one: Registration) -> LoadRequestFailed:
+    return LoadRequestFailed(registration=one, reason="no load report within 2 s", is_busy=True)
 
 
 def offered(*registrations: Registration) -> Story:
@@ -38,9 +38,9 @@ def test__all_are_busy__clients_get_them_in_turn() -> None:
 
 def test__all_but_one_hang__only_the_busy_one_is_handed_out() -> None:
     story = offered(ONE, TWO)
-    story.on(busy(ONE), LoadFailed(registration=TWO, reason="no load report within 2 s"))
+    story.on(busy(ONE), LoadRequestFailed(registration=TWO, reason="no load report within 2 s"))
     assert story.all() == story.top(0) == [1]
-    story.on(LoadFailed(registration=ONE, reason="no load report within 2 s"))
+    story.on(LoadRequestFailed(registration=ONE, reason="no load report within 2 s"))
     assert story.all() == story.top(0) == []
 
 

@@ -7,14 +7,14 @@ from collections import Counter
 
 import pytest
 
-from quaestor_actors.core.balancing.ejection import FAILURE, SUCCESS, Calls, Ejections, fails_clearly_more
+from quaestor_actors.core.balancing.ejection import FAILURE, SUCCESS, CallCounts, EjectionTracker, fails_clearly_more
 
 
 class Service:
     """Members that get calls by their shares, and fail them with given probabilities."""
 
     def __init__(self, per_s, seed=1):
-        self.ejections = Ejections()
+        self.ejections = EjectionTracker()
         self.now = 0.0
         self.ever_ejected = set()
         self._per_s = per_s
@@ -30,7 +30,7 @@ class Service:
             shares = [self.ejections.shares.get(each, 1.0) for each in range(len(rates))]
             (member,) = self._random.choices(range(len(rates)), shares)
             result = FAILURE if self._random.random() < rates[member] else SUCCESS
-            self.ejections.record([(member, result)], now=self.now)
+            self.ejections.record_calls([(member, result)], now=self.now)
             self.ever_ejected.update(self.ejections.shares)
             calls[member] += 1
         return [calls[each] / count for each in range(len(rates))]
@@ -47,7 +47,7 @@ def test__member_that_fails_clearly_more__gets_few_calls_after_two_seconds_and_i
     well = [min(rates)] * len(rates)
     service.run(45, *well)
     assert service.run(20, *well)[0] == pytest.approx(1 / len(rates), rel=0.25)
-    assert service.ejections.describe(0).ejection is None
+    assert service.ejections.describe_member(0).ejection is None
 
 
 @pytest.mark.parametrize("members", [2, 8])
@@ -63,13 +63,15 @@ def test__member_that_stays_broken__is_tried_ever_more_rarely_and_shows_its_rate
     service = Service(100)
     service.run(10, 0, 0, 0)
     service.run(120, 1, 0, 0)
-    errors = service.ejections.describe(0, now=service.now)
-    assert 8 <= errors.total.failed <= 14
+    errors = service.ejections.describe_member(0, now=service.now)
+    assert 8 <= errors.total_calls.failed <= 14
     assert errors.error_rate == 1
     assert errors.ejection.since < 11
-    assert errors.ejection.reason.startswith(f"{errors.total.failed} of {errors.total.failed} calls failed, and 0 of ")
-    assert service.ejections.describe(1, now=service.now).error_rate == 0
-    assert service.ejections.describe(1, now=service.now + 600).error_rate is None
+    assert errors.ejection.reason.startswith(
+        f"{errors.total_calls.failed} of {errors.total_calls.failed} calls failed, and 0 of "
+    )
+    assert service.ejections.describe_member(1, now=service.now).error_rate == 0
+    assert service.ejections.describe_member(1, now=service.now + 600).error_rate is None
 
 
 def test__siblings_fail_alike_later__the_member_is_back_before_its_delay_is_over():
@@ -84,7 +86,7 @@ def test__last_sound_member_leaves__the_ejected_one_gets_its_share():
     service = Service(100)
     service.run(2, 1, 0)
     assert service.ejections.shares == {0: 0}
-    service.ejections.forget(1)
+    service.ejections.forget_member(1)
     assert not service.ejections.shares
 
 
@@ -97,7 +99,7 @@ def test__only_member__is_never_ejected_and_not_for_old_failures_when_a_sibling_
 
 
 def test__small_difference__is_not_clear_however_many_calls_show_it():
-    assert not fails_clearly_more(Calls(10**6, 40_000), Calls(10**6, 0))
-    assert not fails_clearly_more(Calls(10**6, 600_000), Calls(10**6, 500_000))
-    assert not fails_clearly_more(Calls(2, 2), Calls(2, 0))
-    assert fails_clearly_more(Calls(1000, 60), Calls(1000, 0))
+    assert not fails_clearly_more(CallCounts(10**6, 40_000), CallCounts(10**6, 0))
+    assert not fails_clearly_more(CallCounts(10**6, 600_000), CallCounts(10**6, 500_000))
+    assert not fails_clearly_more(CallCounts(2, 2), CallCounts(2, 0))
+    assert fails_clearly_more(CallCounts(1000, 60), CallCounts(1000, 0))

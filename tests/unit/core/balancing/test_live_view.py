@@ -7,20 +7,20 @@ from dataclasses import replace
 from support.live_view_story import IDLE, Story, registration
 
 from quaestor_actors.core.balancing.live_view import (
-    Connect,
-    Disconnect,
+    ConnectLocation,
+    DisconnectLocation,
     HealthChanged,
-    LoadAsked,
-    LoadFailed,
     LoadReported,
+    LoadRequested,
+    LoadRequestFailed,
     LocationOffered,
     LocationsChanged,
     LocationWithheld,
-    Offering,
-    StartAskingLoad,
-    StopAskingLoad,
+    OfferStatus,
+    StartLoadMonitoring,
+    StopLoadMonitoring,
     discover,
-    handed_out_elsewhere,
+    record_remote_hand_outs,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Registration
@@ -34,16 +34,16 @@ def serving(one: Registration) -> HealthChanged:
 def test__new_location__is_connected_and_pending() -> None:
     one = registration(1)
     story = Story(one)
-    assert story.effects == [Connect(registration=one)]
+    assert story.effects == [ConnectLocation(registration=one)]
     assert story.all() == []
     assert story.reason(one) == "waiting for the first health check"
-    assert [entry.standing for entry in story.view.entries()] == [Offering.PENDING]
+    assert [entry.status for entry in story.view.iter_entries()] == [OfferStatus.PENDING]
 
 
 def test__serving_without_report__is_asked_but_not_handed_out() -> None:
     one = registration(1)
     story = Story(one)
-    assert story.on(serving(one)) == (StartAskingLoad(registration=one),)
+    assert story.on(serving(one)) == (StartLoadMonitoring(registration=one),)
     assert story.all() == story.top() == []
     assert story.reason(one) == "waiting for the first load report"
 
@@ -54,7 +54,7 @@ def test__serving_and_reported__is_offered() -> None:
     story.on(serving(one))
     assert story.on(LoadReported(registration=one, report=IDLE)) == (LocationOffered(registration=one),)
     assert story.all() == [1]
-    assert [entry.standing for entry in story.view.entries()] == [Offering.OFFERED]
+    assert [entry.status for entry in story.view.iter_entries()] == [OfferStatus.OFFERED]
 
 
 def test__not_serving__is_withheld_with_the_reason_and_not_asked() -> None:
@@ -63,7 +63,7 @@ def test__not_serving__is_withheld_with_the_reason_and_not_asked() -> None:
     story.serve(one)
     down = HealthChanged(registration=one, health=Health.UNREACHABLE, detail="no connection: refused")
     assert story.on(down) == (
-        StopAskingLoad(registration=one),
+        StopLoadMonitoring(registration=one),
         LocationWithheld(registration=one, reason="no connection: refused"),
     )
     assert story.all() == []
@@ -94,7 +94,7 @@ def test__load_request_fails__location_is_withheld_until_one_succeeds() -> None:
     one = registration(1)
     story = Story(one)
     story.serve(one)
-    silent = LoadFailed(registration=one, reason="no load report within 2 s")
+    silent = LoadRequestFailed(registration=one, reason="no load report within 2 s")
     assert story.on(silent) == (LocationWithheld(registration=one, reason="no load report within 2 s"),)
     assert story.all() == []
     assert story.on(silent) == ()
@@ -106,10 +106,10 @@ def test__reports_no_load__is_discovered_but_never_among_the_best() -> None:
     one, two = registration(1), registration(2)
     story = Story(one, two)
     story.serve(one, two)
-    refusal = LoadFailed(registration=one, reason="not implemented", is_refusal=True)
+    refusal = LoadRequestFailed(registration=one, reason="not implemented", is_refusal=True)
     why = "DiscoverTopServices leaves it out: not implemented"
     assert story.on(refusal) == ()
-    assert story.view.entry(one).reason == why
+    assert story.view.find_entry(one).reason == why
     assert sorted(story.all()) == [1, 2]
     assert story.top(0) == [2]
     story.on(HealthChanged(registration=one, health=Health.NOT_SERVING, detail="says NOT_SERVING"))
@@ -141,8 +141,8 @@ def test__new_incarnation__drops_the_old_one_at_once() -> None:
     story.serve(old)
     assert story.on(LocationsChanged(registrations=(new,))) == (
         LocationWithheld(registration=old, reason="replaced by a newer incarnation"),
-        Disconnect(registration=old),
-        Connect(registration=new),
+        DisconnectLocation(registration=old),
+        ConnectLocation(registration=new),
     )
     assert story.all() == []
 
@@ -152,14 +152,14 @@ def test__event_of_an_older_incarnation__changes_nothing() -> None:
     story = Story(old)
     story.on(LocationsChanged(registrations=(new,)))
     before = story.view
-    for event in (serving(old), LoadReported(registration=old, report=IDLE), LoadAsked(registration=old)):
+    for event in (serving(old), LoadReported(registration=old, report=IDLE), LoadRequested(registration=old)):
         assert story.on(event) == ()
     assert story.view == before
 
 
 def test__two_incarnations_of_one_location__the_newer_counts() -> None:
     story = Story(registration(1, incarnation=3), registration(1, incarnation=2))
-    assert [entry.registration.incarnation for entry in story.view.entries()] == [3]
+    assert [entry.registration.incarnation for entry in story.view.iter_entries()] == [3]
 
 
 def test__no_longer_registered__is_removed_and_disconnected() -> None:
@@ -168,7 +168,7 @@ def test__no_longer_registered__is_removed_and_disconnected() -> None:
     story.serve(one, two)
     assert story.on(LocationsChanged(registrations=(two,))) == (
         LocationWithheld(registration=one, reason="no longer registered"),
-        Disconnect(registration=one),
+        DisconnectLocation(registration=one),
     )
     assert story.all() == [2]
 
@@ -234,7 +234,7 @@ def test__top__unchanged_report__keeps_the_hand_outs() -> None:
     story = Story(one, two)
     story.serve(one, two)
     story.top(), story.top(), story.top()
-    story.on(LoadAsked(registration=one), LoadReported(registration=one, report=IDLE))
+    story.on(LoadRequested(registration=one), LoadReported(registration=one, report=IDLE))
     assert story.top() == [2]
 
 
@@ -246,7 +246,7 @@ def test__top__report_that_includes_them__ends_the_hand_outs() -> None:
     assert [story.top() for _ in range(3)] == [[1], [2], [1]]
     # One of the two requests has already ended, so location 1 is as good as location 2.
     seen = LoadReported(registration=one, report=replace(roomy, current_requests=1))
-    story.on(LoadAsked(registration=one), seen)
+    story.on(LoadRequested(registration=one), seen)
     assert story.top() == [1]
 
 
@@ -256,7 +256,7 @@ def test__top__hand_out_after_the_load_request__is_not_in_its_answer() -> None:
     story = Story(one, two)
     story.serve(one, two, report=roomy)
     assert [story.top() for _ in range(2)] == [[1], [2]]
-    story.on(LoadAsked(registration=one))
+    story.on(LoadRequested(registration=one))
     assert story.top() == [1]
     story.on(LoadReported(registration=one, report=replace(roomy, current_requests=1)))
     assert story.top() == [2]
@@ -270,7 +270,7 @@ def test__top__old_hand_outs__expire() -> None:
         story.top()
     story.now += 5.0
     story.top()
-    entry = story.view.entry(one)
+    entry = story.view.find_entry(one)
     assert entry is not None
     assert entry.candidate is not None
     assert entry.candidate.handed_out == 1
@@ -304,15 +304,17 @@ COUNTING = LoadReport(request_capacity=10, current_requests=0, started_requests=
 
 def report(story: Story, one: Registration, **changes: int) -> None:
     """Apply a load report from a watch."""
-    story.on(LoadAsked(registration=one))
+    story.on(LoadRequested(registration=one))
     story.on(LoadReported(registration=one, report=replace(COUNTING, **changes)))
 
 
 def on_their_way(story: Story, one: Registration) -> int:
     """Return the number of hand-outs of a location that the next request takes into account."""
-    entry = story.view.entry(one)
+    entry = story.view.find_entry(one)
     assert entry is not None
-    seen = entry.as_of(story.now, hand_out_lifetime_s=story.view.hand_out_lifetime_s, report_max_age_s=60.0).candidate
+    seen = entry.build_order_change(
+        story.now, hand_out_lifetime_s=story.view.hand_out_lifetime_s, report_max_age_s=60.0
+    ).candidate
     assert seen is not None
     return seen.handed_out
 
@@ -370,7 +372,7 @@ def test__expired_hand_out__is_not_subtracted_twice() -> None:
     story = Story(one)
     story.serve(one, report=replace(COUNTING, started_requests=None))
     story.top()
-    story.on(LoadAsked(registration=one))
+    story.on(LoadRequested(registration=one))
     story.now += story.view.hand_out_lifetime_s
     story.top()
     changed = replace(COUNTING, started_requests=None, current_requests=1)
@@ -382,7 +384,7 @@ def test__hand_outs_of_another_balancer__count_like_its_own() -> None:
     one, two = registration(1), registration(2)
     story = Story(one, two)
     story.serve(one, two, report=COUNTING)
-    story.view = handed_out_elsewhere(story.view, [one.location, registration(3).location], now=story.now)
+    story.view = record_remote_hand_outs(story.view, [one.location, registration(3).location], now=story.now)
     assert (on_their_way(story, one), on_their_way(story, two)) == (1, 0)
     assert story.top() == [2]
     report(story, one, current_requests=1, started_requests=8)
@@ -393,4 +395,4 @@ def test__hand_outs_of_another_balancer__of_locations_not_offered_here__change_n
     one = registration(1)
     story = Story(one)
     for unknown in ([], [one.location], [registration(1, service="Other").location]):
-        assert handed_out_elsewhere(story.view, unknown, now=story.now) is story.view
+        assert record_remote_hand_outs(story.view, unknown, now=story.now) is story.view

@@ -13,9 +13,9 @@ from support.profiles import examples
 from quaestor_actors.core.balancing.live_view import (
     HealthChanged,
     LiveView,
-    LoadAsked,
-    LoadFailed,
     LoadReported,
+    LoadRequested,
+    LoadRequestFailed,
     LocationsChanged,
     discover_top,
 )
@@ -76,13 +76,13 @@ class AnyInterleaving(RuleBasedStateMachine):
 
     @rule(port=some_ports)
     def renew(self, port: int) -> None:
-        entry = self.story.view.entry(self.one(port))
+        entry = self.story.view.find_entry(self.one(port))
         if entry is not None and entry.candidate is not None:
             self.story.on(LoadReported(registration=self.one(port), report=entry.candidate.report))
 
     @rule(port=some_ports)
     def ask(self, port: int) -> None:
-        self.story.on(LoadAsked(registration=self.one(port)))
+        self.story.on(LoadRequested(registration=self.one(port)))
 
     @rule(port=some_ports, health=st.sampled_from(Health))
     def judge(self, port: int, health: Health) -> None:
@@ -90,7 +90,7 @@ class AnyInterleaving(RuleBasedStateMachine):
 
     @rule(port=some_ports)
     def fail(self, port: int) -> None:
-        self.story.on(LoadFailed(registration=self.one(port), reason="no answer"))
+        self.story.on(LoadRequestFailed(registration=self.one(port), reason="no answer"))
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 4.9, 5.0, 9.9, 10.0]))
     def grow_old(self, seconds: float) -> None:

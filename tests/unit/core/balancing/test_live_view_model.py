@@ -9,21 +9,21 @@ from support.live_view_story import Story, registration
 from support.profiles import examples
 
 from quaestor_actors.core.balancing.live_view import (
-    Connect,
-    Disconnect,
+    ConnectLocation,
+    DisconnectLocation,
     Effect,
     Event,
     HealthChanged,
-    LoadAsked,
-    LoadFailed,
     LoadReported,
+    LoadRequested,
+    LoadRequestFailed,
     LocationOffered,
     LocationsChanged,
     LocationsUpdated,
     LocationWithheld,
-    Offering,
-    StartAskingLoad,
-    StopAskingLoad,
+    OfferStatus,
+    StartLoadMonitoring,
+    StopLoadMonitoring,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Registration
@@ -56,15 +56,15 @@ class AnyEvents(RuleBasedStateMachine):
     def obey(self, effect: Effect) -> None:
         one = effect.registration
         match effect:
-            case Connect():
+            case ConnectLocation():
                 self.connected.add(one)
-            case Disconnect():
+            case DisconnectLocation():
                 self.connected.remove(one)
                 self.asking.discard(one)
-            case StartAskingLoad():
+            case StartLoadMonitoring():
                 assert one in self.connected
                 self.asking.add(one)
-            case StopAskingLoad():
+            case StopLoadMonitoring():
                 self.asking.remove(one)
             case LocationOffered():
                 assert one not in self.offered
@@ -84,8 +84,8 @@ class AnyEvents(RuleBasedStateMachine):
         self.register({port: number for port, number in self.registered.items() if port not in removed} | added)
         self.happen(
             LocationsUpdated(
-                added=tuple(registration(port, incarnation=number) for port, number in added.items()),
-                removed=tuple(registration(port).location for port in removed),
+                added_registrations=tuple(registration(port, incarnation=number) for port, number in added.items()),
+                removed_locations=tuple(registration(port).location for port in removed),
             )
         )
 
@@ -115,7 +115,7 @@ class AnyEvents(RuleBasedStateMachine):
 
     @rule(port=ports, incarnation=incarnations)
     def ask(self, port: int, incarnation: int) -> None:
-        self.happen(LoadAsked(registration=registration(port, incarnation=incarnation)))
+        self.happen(LoadRequested(registration=registration(port, incarnation=incarnation)))
 
     @rule(port=ports, incarnation=incarnations, capacity=st.integers(0, 2), current=st.integers(0, 2))
     def report(self, port: int, incarnation: int, capacity: int, current: int) -> None:
@@ -135,7 +135,7 @@ class AnyEvents(RuleBasedStateMachine):
             could_work = self.capacity.pop(one, 0) > 0 or one in self.busy
             self.busy = self.busy | {one} if is_busy and could_work else self.busy - {one}
             self.unranked = self.unranked | {one} if is_refusal else self.unranked - {one}
-        self.happen(LoadFailed(registration=one, reason="no answer", is_busy=is_busy, is_refusal=is_refusal))
+        self.happen(LoadRequestFailed(registration=one, reason="no answer", is_busy=is_busy, is_refusal=is_refusal))
 
     @rule(count=st.integers(0, 3))
     def hand_out(self, count: int) -> None:
@@ -151,12 +151,12 @@ class AnyEvents(RuleBasedStateMachine):
 
     @invariant()
     def effects_agree_with_the_view(self) -> None:
-        entries = {entry.registration: entry for entry in self.story.view.entries()}
+        entries = {entry.registration: entry for entry in self.story.view.iter_entries()}
         assert self.connected == set(entries)
         assert self.connected == {registration(port, incarnation=at) for port, at in self.registered.items()}
         assert self.asking == {one for one, entry in entries.items() if entry.health is Health.SERVING}
         for entry in entries.values():
-            assert (entry.standing is Offering.OFFERED) == entry.is_offered
+            assert (entry.status is OfferStatus.OFFERED) == entry.is_offered
             assert entry.reason
             assert entry.candidate is None or entry.candidate.handed_out >= 0
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 import pytest
 from support.live_view_story import IDLE, RANKING, Story, registration
 
-from quaestor_actors.core.balancing.live_view import LoadAsked, LoadReported, LocationsChanged, discover_top
+from quaestor_actors.core.balancing.live_view import LoadReported, LoadRequested, LocationsChanged, discover_top
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate, Key, KeyedRanking, LeastLoaded, Ranking
 from quaestor_actors.core.location import Registration
@@ -54,7 +54,7 @@ def test__many_locations__kept_order_equals_a_new_sort() -> None:
         one = some[step * 7 % MANY]
         report = replace(ROOMY, current_requests=step * 5 % 12, request_capacity=step % 4 * 5)
         for story in (kept, sorted_anew):
-            story.on(LoadAsked(registration=one), LoadReported(registration=one, report=report))
+            story.on(LoadRequested(registration=one), LoadReported(registration=one, report=report))
         count = (1, 1, 1, 2, 0)[step % 5]
         assert ask(kept, RANKING, count) == ask(sorted_anew, Sorting(RANKING), count)
 
@@ -137,7 +137,7 @@ def test__requests_that_end_at_once__go_to_the_locations_in_turn() -> None:
         (port,) = story.top()
         seen.append(port)
         done = LoadReported(registration=some[port - 1], report=replace(ROOMY, timestamp_ticks=step + 1))
-        story.on(LoadAsked(registration=some[port - 1]), done)
+        story.on(LoadRequested(registration=some[port - 1]), done)
     assert seen == [1, 2, 3, 1, 2, 3]
 
 
@@ -160,6 +160,6 @@ def test__ranking_that_raises__fails_only_the_request() -> None:
     ranking.is_broken = True
     with pytest.raises(ZeroDivisionError):
         ask(story, ranking)
-    story.on(LoadAsked(registration=some[4]), LoadReported(registration=some[4], report=ROOMY))
+    story.on(LoadRequested(registration=some[4]), LoadReported(registration=some[4], report=ROOMY))
     ranking.is_broken = False
     assert [ask(story, ranking) for _ in range(2)] == [[2], [3]]

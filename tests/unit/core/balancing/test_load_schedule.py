@@ -9,7 +9,7 @@ from support.profiles import examples
 from unit.core.balancing.load_schedule_world import EPSILON_S, World
 
 from quaestor_actors.core.balancing import load_schedule
-from quaestor_actors.core.balancing.load_schedule import LoadAnswer, WatchEnd, WatchLoad
+from quaestor_actors.core.balancing.load_schedule import LoadPollResult, WatchEndReason, WatchLoad
 
 SLACK_S = 0.15
 """More than the time for two calls to each of a few locations at the lower rate."""
@@ -34,15 +34,15 @@ class AnyEvents(RuleBasedStateMachine):
         self.world.start(key)
 
     @rule(key=keys)
-    def stop(self, key: int) -> None:
+    def stop_monitoring(self, key: int) -> None:
         self.forget(key)
-        self.world.stop(key)
+        self.world.stop_monitoring(key)
         since = len(self.world.calls)
-        self.world.schedule.heard(key, now=self.world.now)
+        self.world.schedule.on_load_reported(key, now=self.world.now)
         self.world.do(
-            self.world.schedule.watch_ended(key, WatchEnd.UNMONITORED, reason="late", now=self.world.now),
+            self.world.schedule.on_watch_ended(key, WatchEndReason.UNMONITORED, reason="late", now=self.world.now),
         )
-        self.world.do(self.world.schedule.answered(key, LoadAnswer.TIMEOUT, reason="late", now=self.world.now))
+        self.world.do(self.world.schedule.on_poll_ended(key, LoadPollResult.TIMEOUT, reason="late", now=self.world.now))
         assert len(self.world.calls) == since
 
     def forget(self, key: int) -> None:
@@ -58,29 +58,29 @@ class AnyEvents(RuleBasedStateMachine):
 
     @rule(key=keys)
     def hand_out(self, key: int) -> None:
-        self.demand()
-        self.world.schedule.handed_out(key, now=self.world.now)
+        self.record_demand()
+        self.world.schedule.on_hand_out(key, now=self.world.now)
 
     @precondition(lambda self: self.world.watched)
-    @rule(data=st.data(), end=st.sampled_from(WatchEnd))
-    def end_watch(self, data: st.DataObject, end: WatchEnd) -> None:
+    @rule(data=st.data(), end=st.sampled_from(WatchEndReason))
+    def end_watch(self, data: st.DataObject, end: WatchEndReason) -> None:
         key = data.draw(st.sampled_from(sorted(self.world.watched)))
         self.forget(key)
-        if end is WatchEnd.UNKNOWN:
+        if end is WatchEndReason.UNKNOWN:
             self.old.add(key)
         self.world.end_watch(key, end)
 
     @precondition(lambda self: self.world.asked)
-    @rule(data=st.data(), answer=st.sampled_from(LoadAnswer))
-    def answer(self, data: st.DataObject, answer: LoadAnswer) -> None:
+    @rule(data=st.data(), answer=st.sampled_from(LoadPollResult))
+    def answer(self, data: st.DataObject, answer: LoadPollResult) -> None:
         self.world.answer(data.draw(st.sampled_from(sorted(self.world.asked))), answer)
 
     @rule()
-    def demand(self) -> None:
+    def record_demand(self) -> None:
         if self.busy_since is None or self.world.now >= self.busy_until:
             self.busy_since = self.world.now
-        self.busy_until = self.world.now + load_schedule.DEMAND_S
-        self.world.demand()
+        self.busy_until = self.world.now + load_schedule.DEMAND_WINDOW_S
+        self.world.record_demand()
 
     @rule(duration_s=st.sampled_from([0.001, 0.01, 0.05, 0.15, 0.5, 1.1, 2.5, 6.0, 61.0]))
     def pass_time(self, duration_s: float) -> None:
@@ -112,7 +112,7 @@ AnyEvents.TestCase.settings = settings(max_examples=examples(200), stateful_step
 test_any_events = AnyEvents.TestCase
 
 
-def world_of(*keys: int, end: WatchEnd | None = None) -> World:
+def world_of(*keys: int, end: WatchEndReason | None = None) -> World:
     """Return a world with started locations: watched ones have reported, the others have been asked once."""
     world = World()
     world.start(*keys)
@@ -133,23 +133,23 @@ def test__new_location__is_watched_at_once() -> None:
 
 
 def test__worker_of_the_original__is_asked_at_once_and_never_watched_again() -> None:
-    world = world_of(1, end=WatchEnd.UNKNOWN)
+    world = world_of(1, end=WatchEndReason.UNKNOWN)
     world.pass_time(1 / load_schedule.BUSY_CALLS_PER_S, answers=True)
     assert world.asks() == {1: 1}
     begin = world.now
     world.pass_time(10 * load_schedule.BUSY_PERIOD_S, answers=True, demand=True)
     assert 9 <= world.asks(since=begin)[1] <= 11
-    world.pass_time(load_schedule.DEMAND_S + load_schedule.IDLE_PERIOD_S, answers=True)
+    world.pass_time(load_schedule.DEMAND_WINDOW_S + load_schedule.IDLE_PERIOD_S, answers=True)
     begin = world.now
     world.pass_time(10 * load_schedule.IDLE_PERIOD_S, answers=True)
     assert 9 <= world.asks(since=begin)[1] <= 11
-    world.pass_time(2 * load_schedule.CROWDED_PAUSE_S, answers=True)
+    world.pass_time(2 * load_schedule.CROWDED_RETRY_DELAY_S, answers=True)
     assert world.watches() == {1: 1}
 
 
 def test__crowded_location__is_asked_and_watched_again_after_a_minute() -> None:
-    world = world_of(1, end=WatchEnd.CROWDED)
-    world.pass_time(load_schedule.CROWDED_PAUSE_S - load_schedule.IDLE_PERIOD_S, answers=True)
+    world = world_of(1, end=WatchEndReason.CROWDED)
+    world.pass_time(load_schedule.CROWDED_RETRY_DELAY_S - load_schedule.IDLE_PERIOD_S, answers=True)
     assert world.asks()[1] > 20
     assert world.watches() == {1: 1}
     world.pass_time(2 * load_schedule.IDLE_PERIOD_S, answers=True)
@@ -165,12 +165,12 @@ def test__broken_watch__is_asked_at_once_and_watched_again_at_growing_pauses() -
     pauses = []
     for _ in range(5):
         ended_at = world.now
-        world.end_watch(1, WatchEnd.BROKEN)
+        world.end_watch(1, WatchEndReason.BROKEN)
         while 1 not in world.watched:
             world.pass_time(0.01, answers=True)
         assert world.asks(since=ended_at)[1] >= 1
         pauses.append(world.now - ended_at)
-    first, second, later = load_schedule.RETRY_PAUSES_S
+    first, second, later = load_schedule.RETRY_DELAYS_S
     expected = [first, second, later, later, later]
     assert all(0.0 <= pause - wanted < 0.1 for pause, wanted in zip(pauses, expected, strict=True))
 
@@ -181,26 +181,26 @@ def test__watch_that_lasted__is_tried_again_soon() -> None:
         for _ in range(3):
             world.pass_time(2.0, answers=True)
             world.hear(1)
-        world.end_watch(1, WatchEnd.BROKEN)
-        world.pass_time(load_schedule.RETRY_PAUSES_S[0] + SLACK_S, answers=True)
+        world.end_watch(1, WatchEndReason.BROKEN)
+        world.pass_time(load_schedule.RETRY_DELAYS_S[0] + SLACK_S, answers=True)
         assert 1 in world.watched
 
 
 def test__service_that_is_not_monitored__has_failed_and_is_watched_again_but_not_asked() -> None:
-    world = world_of(1, end=WatchEnd.UNMONITORED)
+    world = world_of(1, end=WatchEndReason.UNMONITORED)
     assert world.failures == [(1, "unmonitored")]
-    world.pass_time(load_schedule.RETRY_PAUSES_S[0] + SLACK_S)
+    world.pass_time(load_schedule.RETRY_DELAYS_S[0] + SLACK_S)
     assert world.watches() == {1: 2}
     assert not world.asks()
 
 
 def test__service_that_is_not_monitored_any_more__is_not_asked() -> None:
     world = world_of(1)
-    world.end_watch(1, WatchEnd.UNMONITORED)
-    world.pass_time(load_schedule.RETRY_PAUSES_S[0] - EPSILON_S, demand=True)
+    world.end_watch(1, WatchEndReason.UNMONITORED)
+    world.pass_time(load_schedule.RETRY_DELAYS_S[0] - EPSILON_S, demand=True)
     world.pass_time(SLACK_S, demand=True)
-    world.end_watch(1, WatchEnd.UNMONITORED)
-    world.pass_time(load_schedule.RETRY_PAUSES_S[1] - EPSILON_S, demand=True)
+    world.end_watch(1, WatchEndReason.UNMONITORED)
+    world.pass_time(load_schedule.RETRY_DELAYS_S[1] - EPSILON_S, demand=True)
     assert not world.asks()
     assert world.watches() == {1: 2}
 
@@ -208,7 +208,7 @@ def test__service_that_is_not_monitored_any_more__is_not_asked() -> None:
 def test__location_that_neither_refuses_the_watch_nor_reports__is_asked() -> None:
     world = World()
     world.start(1)
-    world.pass_time(load_schedule.FIRST_WORD_S - EPSILON_S)
+    world.pass_time(load_schedule.FIRST_REPORT_TIMEOUT_S - EPSILON_S)
     assert not world.asks()
     world.pass_time(SLACK_S)
     assert world.asks() == {1: 1}
@@ -220,16 +220,16 @@ def test__silent_watched_location__is_asked_after_a_second_under_demand() -> Non
     assert not world.asks()
     world.pass_time(SLACK_S, demand=True)
     assert world.asks() == {1: 1}
-    world.answer(1, LoadAnswer.TIMEOUT)
+    world.answer(1, LoadPollResult.TIMEOUT)
     assert world.failures == [(1, "timeout")]
-    world.pass_time(load_schedule.HUNG_PAUSE_S + EPSILON_S)
+    world.pass_time(load_schedule.HUNG_RETRY_DELAY_S + EPSILON_S)
     assert world.asks() == {1: 2}
 
 
 def test__hung_location_that_reports_again__is_not_asked_any_more() -> None:
     world = world_of(1)
     world.pass_time(load_schedule.BUSY_SILENCE_S + SLACK_S, demand=True)
-    world.answer(1, LoadAnswer.TIMEOUT)
+    world.answer(1, LoadPollResult.TIMEOUT)
     world.hear(1)
     begin = world.now
     world.pass_time(load_schedule.BUSY_SILENCE_S - EPSILON_S, demand=True)
@@ -240,21 +240,21 @@ def test__watched_location_that_reports_but_does_not_answer__has_not_failed() ->
     world = world_of(1)
     world.pass_time(load_schedule.BUSY_SILENCE_S + SLACK_S, demand=True)
     world.hear(1)
-    world.answer(1, LoadAnswer.TIMEOUT)
+    world.answer(1, LoadPollResult.TIMEOUT)
     assert world.failures == []
 
 
 def test__watched_location_that_refuses_a_question__has_not_failed() -> None:
     world = world_of(1)
     world.pass_time(load_schedule.BUSY_SILENCE_S + SLACK_S, demand=True)
-    world.answer(1, LoadAnswer.REFUSAL)
+    world.answer(1, LoadPollResult.REFUSAL)
     assert world.failures == []
 
 
 def test__asked_location_that_refuses__has_failed() -> None:
-    world = world_of(1, end=WatchEnd.UNKNOWN)
+    world = world_of(1, end=WatchEndReason.UNKNOWN)
     world.pass_time(SLACK_S)
-    world.answer(1, LoadAnswer.REFUSAL)
+    world.answer(1, LoadPollResult.REFUSAL)
     assert world.failures == [(1, "refusal")]
 
 
@@ -283,14 +283,14 @@ def test__demand_begins__silent_locations_are_asked_at_the_bounded_rate() -> Non
 def test__silent_location_that_a_client_was_sent_to__does_not_wait_for_a_thousand_others() -> None:
     world = world_of(*MANY)
     world.hear(*MANY)
-    world.demand()
-    world.schedule.handed_out(500, now=world.now)
+    world.record_demand()
+    world.schedule.on_hand_out(500, now=world.now)
     begin = world.now
     world.pass_time(load_schedule.BUSY_SILENCE_S - EPSILON_S, answers=True, demand=True)
     assert not world.asks(since=begin)
     world.pass_time(2 / load_schedule.BUSY_SILENT_CALLS_PER_S, answers=True, demand=True)
     assert world.asks(since=begin)[500] == 1
-    world.schedule.handed_out(501, now=world.now)
+    world.schedule.on_hand_out(501, now=world.now)
     # The location reports that the client has arrived.
     world.hear(501)
     world.pass_time(load_schedule.BUSY_SILENCE_S + 1.0, answers=True, demand=True)
@@ -298,10 +298,10 @@ def test__silent_location_that_a_client_was_sent_to__does_not_wait_for_a_thousan
 
 
 def test__a_thousand_workers_of_the_original__take_turns_at_the_bounded_rate() -> None:
-    world = world_of(*MANY, end=WatchEnd.UNKNOWN)
+    world = world_of(*MANY, end=WatchEndReason.UNKNOWN)
     world.pass_time(10.0, answers=True)
     for demand, rate in ((True, load_schedule.BUSY_CALLS_PER_S), (False, load_schedule.IDLE_CALLS_PER_S)):
-        world.pass_time(load_schedule.DEMAND_S, answers=True, demand=demand)
+        world.pass_time(load_schedule.DEMAND_WINDOW_S, answers=True, demand=demand)
         begin = world.now
         world.pass_time(10.0, answers=True, demand=demand)
         counts = world.asks(since=begin)
@@ -327,4 +327,4 @@ def test__late_wake_up__makes_up_for_a_limited_number_of_missed_calls() -> None:
     late = schedule.wake(now=4.5 * gap_s)
     assert [effect for effect in late if isinstance(effect, WatchLoad)] == [WatchLoad(key) for key in range(1, 5)]
     later = schedule.wake(now=100.0)
-    assert len(later) == 1 + 1 + load_schedule.CATCH_UP_S / gap_s
+    assert len(later) == 1 + 1 + load_schedule.MAX_CATCH_UP_S / gap_s

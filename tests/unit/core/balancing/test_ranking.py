@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from unit.core.balancing.candidates import NOW, candidate
 
-from quaestor_actors.core.balancing.load import LoadReport, load_report_from_wire
+from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded
 from quaestor_actors.core.location import Location
 
@@ -22,7 +22,7 @@ RANKING = LeastLoaded(recently_used_timeout_s=5.0)
 int32s = st.integers(min_value=-(2**31), max_value=2**31 - 1)
 any_floats = st.floats(allow_nan=True, allow_infinity=True)
 reports = st.builds(
-    load_report_from_wire,
+    parse_load_report,
     timestamp_ticks=st.integers(min_value=0, max_value=2**63 - 1),
     known_load_rate=st.one_of(st.just(-1.0), any_floats),
     request_capacity=st.one_of(st.integers(0, 3), int32s),
@@ -221,7 +221,7 @@ def test__load_report__number_that_cannot_be_compared__is_refused(field: str, va
 
 
 def test__load_report_from_wire__negative_rate_and_memory__are_unknown() -> None:
-    report = load_report_from_wire(
+    report = parse_load_report(
         timestamp_ticks=7,
         known_load_rate=-1.0,
         request_capacity=2,

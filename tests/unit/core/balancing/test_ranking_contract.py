@@ -10,7 +10,7 @@ import pytest
 from hypothesis import Phase, settings
 from support.profiles import examples
 
-from quaestor_actors.core.balancing.ranking import Candidate, Key, KeyedRanking, LeastLoaded, Original, Ranking
+from quaestor_actors.core.balancing.ranking import Candidate, Key, KeyedRanking, LeastLoaded, OriginalRanking, Ranking
 from quaestor_actors.testing.ranking import RankingContract
 
 
@@ -34,8 +34,8 @@ class TestLeastLoadedWithSeed(OurRanking):
 
 
 class TestOriginal(OurRanking):
-    def make_ranking(self) -> Original:
-        return Original(recently_used_timeout_s=5.0)
+    def make_ranking(self) -> OriginalRanking:
+        return OriginalRanking(recently_used_timeout_s=5.0)
 
 
 class OneIsLost:

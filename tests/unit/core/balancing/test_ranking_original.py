@@ -11,12 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from unit.core.balancing.candidates import NOW, candidate
 
-from quaestor_actors.core.balancing.load import load_report_from_wire
-from quaestor_actors.core.balancing.ranking import Candidate, Original
+from quaestor_actors.core.balancing.load import parse_load_report
+from quaestor_actors.core.balancing.ranking import Candidate, OriginalRanking
 from quaestor_actors.core.location import Location
 
 TIMEOUT_S = 5.0
-RANKING = Original(recently_used_timeout_s=TIMEOUT_S)
+RANKING = OriginalRanking(recently_used_timeout_s=TIMEOUT_S)
 
 any_floats = st.floats(allow_nan=True, allow_infinity=True)
 int32s = st.integers(min_value=-(2**31), max_value=2**31 - 1)
@@ -29,7 +29,7 @@ candidates = st.builds(
         port=st.integers(1, 4),
     ),
     report=st.builds(
-        load_report_from_wire,
+        parse_load_report,
         timestamp_ticks=st.just(0),
         known_load_rate=st.one_of(st.just(-1.0), st.sampled_from([0.0, 0.5, 1.0]), any_floats),
         request_capacity=st.one_of(st.integers(0, 3), int32s),

@@ -13,12 +13,12 @@ from support.profiles import examples
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import (
     Candidate,
+    IncrementalOrder,
     Key,
     KeyedRanking,
     LeastLoaded,
+    OrderCache,
     OrderChange,
-    OrderMemory,
-    StandingOrder,
 )
 from quaestor_actors.core.location import Location
 
@@ -43,10 +43,10 @@ class AnyChanges(RuleBasedStateMachine):
     """Locations come, go, are handed out and age; the kept order must equal a new sort."""
 
     @initialize()
-    def begin(self) -> None:
+    def choose_start_spec(self) -> None:
         self.now = 0.0
         self.candidates: dict[Location, Candidate] = {}
-        self.order = StandingOrder(RANKING)
+        self.order = IncrementalOrder(RANKING)
 
     def change(self, *changes: OrderChange) -> None:
         for each in changes:
@@ -74,7 +74,7 @@ class AnyChanges(RuleBasedStateMachine):
 
     @rule(count=st.integers(1, 4))
     def hand_out(self, count: int) -> None:
-        best = self.order.best(count, now=self.now)
+        best = self.order.list_best(count, now=self.now)
         self.change(
             *(OrderChange(each.location, each.handed_out_to(each.handed_out + 1, now=self.now)) for each in best)
         )
@@ -82,16 +82,16 @@ class AnyChanges(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from([0.1, 1.0, 4.9, 5.0]))
     def grow_old(self, seconds: float) -> None:
         self.now += seconds
-        due = self.order.take_due(now=self.now)
+        due = self.order.pop_due_locations(now=self.now)
         self.change(*(OrderChange(each, self.candidates[each]) for each in due))
-        assert self.order.take_due(now=self.now) == []
+        assert self.order.pop_due_locations(now=self.now) == []
 
     @invariant()
     def is_the_order_of_sorting(self) -> None:
         ranked = list(RANKING.rank(list(self.candidates.values()), now=self.now))
-        assert self.order.best(0, now=self.now) == ranked
-        assert self.order.best(1, now=self.now) == ranked[:1]
-        assert self.order.best(3, now=self.now) == ranked[:3]
+        assert self.order.list_best(0, now=self.now) == ranked
+        assert self.order.list_best(1, now=self.now) == ranked[:1]
+        assert self.order.list_best(3, now=self.now) == ranked[:3]
 
 
 AnyChanges.TestCase.settings = settings(max_examples=examples(100), stateful_step_count=40)
@@ -108,12 +108,12 @@ def test__least_loaded__load_of_the_host__does_not_change_the_order_within_it(
 
 
 def test__valid_until__location_is_due_at_that_time_and_not_before() -> None:
-    order = StandingOrder(RANKING)
+    order = IncrementalOrder(RANKING)
     order.update(
         [OrderChange(LOCATIONS[0], idle(LOCATIONS[0]), 3.0), OrderChange(LOCATIONS[1], idle(LOCATIONS[1]))], now=0.0
     )
-    assert order.take_due(now=2.9) == []
-    assert order.take_due(now=3.0) == [LOCATIONS[0]]
+    assert order.pop_due_locations(now=2.9) == []
+    assert order.pop_due_locations(now=3.0) == [LOCATIONS[0]]
 
 
 class Nonsense(KeyedRanking):
@@ -124,7 +124,7 @@ class Nonsense(KeyedRanking):
 
 
 def test__inconsistent_keys__are_an_error_once_an_item_is_not_at_its_place() -> None:
-    order = StandingOrder(Nonsense())
+    order = IncrementalOrder(Nonsense())
     order.update([OrderChange(each, idle(each)) for each in LOCATIONS], now=0.0)
     with pytest.raises(ValueError, match="do not compare consistently"):
         order.update([OrderChange(LOCATIONS[2], None)], now=0.0)
@@ -141,14 +141,14 @@ class Counting(KeyedRanking):
         return (candidate.location.port,)
 
 
-def refreshed(memory: OrderMemory, ranking: KeyedRanking) -> OrderMemory:
-    after, _ = memory.refreshed(ranking, LOCATIONS, lambda each: OrderChange(each, idle(each)), now=0.0)
+def refreshed(memory: OrderCache, ranking: KeyedRanking) -> OrderCache:
+    after, _ = memory.refresh_order(ranking, LOCATIONS, lambda each: OrderChange(each, idle(each)), now=0.0)
     return after
 
 
 def test__memory__only_outdated_locations_are_ranked_again() -> None:
     ranking = Counting()
-    first = refreshed(OrderMemory(), ranking)
+    first = refreshed(OrderCache(), ranking)
     ranking.asked = 0
     refreshed(first.with_outdated([LOCATIONS[0]]), ranking)
     # Once for the order within the host, once for the order of the hosts.
@@ -157,7 +157,7 @@ def test__memory__only_outdated_locations_are_ranked_again() -> None:
 
 def test__memory__of_an_older_version__makes_a_new_order() -> None:
     ranking = Counting()
-    first = refreshed(OrderMemory(), ranking)
+    first = refreshed(OrderCache(), ranking)
     second = refreshed(first.with_outdated([LOCATIONS[0]]), ranking)
     again = refreshed(first, ranking)
     assert second.order is first.order
@@ -165,6 +165,6 @@ def test__memory__of_an_older_version__makes_a_new_order() -> None:
 
 
 def test__memory__of_another_ranking__makes_a_new_order() -> None:
-    first = refreshed(OrderMemory(), Counting())
+    first = refreshed(OrderCache(), Counting())
     other = refreshed(first, Counting())
     assert other.order is not first.order

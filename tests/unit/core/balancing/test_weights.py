@@ -9,7 +9,7 @@ import random
 import pytest
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.weights import STEP, Weights
+from quaestor_actors.core.balancing.weights import WEIGHT_BASE, MemberWeights
 from quaestor_actors.core.location import Location
 
 CAPACITY = 2
@@ -30,7 +30,7 @@ class Members:
 
     def __init__(self, *speeds: float) -> None:
         self.speeds = {location(port): speed for port, speed in enumerate(speeds)}
-        self.weights = Weights()
+        self.weights = MemberWeights()
         self.changes = 0
         self._free_at = {each: [0.0] * CAPACITY for each in self.speeds}
         self._current = dict.fromkeys(self.speeds, 0)
@@ -49,9 +49,9 @@ class Members:
             self._finish()
             if self.now >= look_at:
                 look_at += PERIOD_S
-                before = list(map(self.weights.of, self.speeds))
-                self.weights.adjust(self.speeds, now=self.now)
-                self.changes += before != list(map(self.weights.of, self.speeds))
+                before = list(map(self.weights.get_weight, self.speeds))
+                self.weights.adjust_to_speeds(self.speeds, now=self.now)
+                self.changes += before != list(map(self.weights.get_weight, self.speeds))
             chosen = self._next()
             places = self._free_at[chosen]
             done_at = max(self.now, places[0]) + self._random.expovariate(self.speeds[chosen] / 0.1)
@@ -61,7 +61,7 @@ class Members:
             self._change(chosen, 1, self.now)
 
     def _next(self) -> Location:
-        weights = {each: self.weights.of(each) or CAPACITY for each in self.speeds}
+        weights = {each: self.weights.get_weight(each) or CAPACITY for each in self.speeds}
         for each, weight in weights.items():
             self._credit[each] += weight
         chosen = max(self._credit, key=self._credit.__getitem__)
@@ -75,11 +75,11 @@ class Members:
 
     def _change(self, member: Location, by: int, at: float) -> None:
         self._current[member] += by
-        self.weights.reported(member, report(current=self._current[member], started=self._started[member]), now=at)
+        self.weights.record_load(member, report(current=self._current[member], started=self._started[member]), now=at)
 
     def shares(self) -> list[float]:
         """Return each member's weight by its speed, compared with the first one's."""
-        found = [(self.weights.of(each) or 0) / speed for each, speed in self.speeds.items()]
+        found = [(self.weights.get_weight(each) or 0) / speed for each, speed in self.speeds.items()]
         return [each / found[0] for each in found]
 
 
@@ -98,20 +98,20 @@ def test__equal_members__keep_equal_weights_however_long_their_lines_are(utiliza
 
 
 def test__capacity__counts_from_the_first_report() -> None:
-    weights = Weights()
-    weights.reported(location(1), report(capacity=2), now=0)
-    weights.reported(location(2), report(capacity=8), now=0)
-    weights.reported(location(3), report(capacity=0), now=0)
-    assert [weights.of(location(port)) for port in (1, 2, 3)] == [2, 8, None]
+    weights = MemberWeights()
+    weights.record_load(location(1), report(capacity=2), now=0)
+    weights.record_load(location(2), report(capacity=8), now=0)
+    weights.record_load(location(3), report(capacity=0), now=0)
+    assert [weights.get_weight(location(port)) for port in (1, 2, 3)] == [2, 8, None]
 
 
 def test__members_that_do_not_count_their_requests__keep_their_capacity_as_weight() -> None:
-    weights = Weights()
+    weights = MemberWeights()
     for second in range(100):
-        weights.reported(location(1), report(current=1, started=None), now=second)
-        weights.reported(location(2), report(current=2, started=None), now=second)
-    weights.adjust([location(1), location(2)], now=100)
-    assert weights.of(location(1)) == weights.of(location(2)) == CAPACITY
+        weights.record_load(location(1), report(current=1, started=None), now=second)
+        weights.record_load(location(2), report(current=2, started=None), now=second)
+    weights.adjust_to_speeds([location(1), location(2)], now=100)
+    assert weights.get_weight(location(1)) == weights.get_weight(location(2)) == CAPACITY
 
 
 def test__member_that_becomes_slow__gets_fewer_calls() -> None:
@@ -119,15 +119,15 @@ def test__member_that_becomes_slow__gets_fewer_calls() -> None:
     members.work(60, utilization=0.3)
     members.speeds[location(0)] = 0.4
     members.work(120, utilization=0.3)
-    slow, *others = (members.weights.of(each) or 0 for each in members.speeds)
-    assert slow <= min(others) / STEP**2
+    slow, *others = (members.weights.get_weight(each) or 0 for each in members.speeds)
+    assert slow <= min(others) / WEIGHT_BASE**2
 
 
 def test__replaced_member__begins_anew() -> None:
     members = Members(1, 4)
     members.work(30, utilization=0.5)
     slow, fast = members.speeds
-    assert (members.weights.of(fast) or 0) > 2 * (members.weights.of(slow) or math.inf)
+    assert (members.weights.get_weight(fast) or 0) > 2 * (members.weights.get_weight(slow) or math.inf)
     members.weights.forget(fast)
-    members.weights.reported(fast, report(), now=members.now)
-    assert members.weights.of(fast) == CAPACITY
+    members.weights.record_load(fast, report(), now=members.now)
+    assert members.weights.get_weight(fast) == CAPACITY

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.changes.differences import Change, described, differences
+from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import UNLIMITED, AgentSpec, Condition, OutputSpec, RecyclingSpec, RestartSpec
@@ -41,7 +41,7 @@ LONG = "--host 0.0.0.0 --config /etc/shop/production/app.yml --workers 2 --log-l
     ],
 )
 def test__change__has_the_name_and_unit_of_the_configuration(changes: dict[str, Any], text: str) -> None:
-    assert described(differences(WORKER, replace(WORKER, **changes))) == text
+    assert describe_changes(diff_specs(WORKER, replace(WORKER, **changes))) == text
 
 
 @pytest.mark.parametrize(
@@ -61,16 +61,19 @@ def test__change__has_the_name_and_unit_of_the_configuration(changes: dict[str, 
 )
 def test__long_value__is_cut_to_the_parts_that_differ(after: str, text: str) -> None:
     old, new = (replace(WORKER, arguments=arguments) for arguments in (LONG, after))
-    changes = differences(old, new)
+    changes = diff_specs(old, new)
     assert changes == (("commandLineArguments", LONG, after),)
-    assert described(changes) == f"commandLineArguments: {text}"
+    assert describe_changes(changes) == f"commandLineArguments: {text}"
 
 
 def test__environment__shows_names_alone() -> None:
     old = replace(WORKER, environment=(("KEPT", "1"), ("LEVEL", "info"), ("OLD", "2")))
     new = replace(WORKER, environment=(("KEPT", "1"), ("LEVEL", "debug"), ("TOKEN", "3")), umask=0)
-    changes = differences(old, new)
-    assert described(changes) == "environmentVariables: LEVEL changed, OLD removed, TOKEN added; umask: not set -> 000"
+    changes = diff_specs(old, new)
+    assert (
+        describe_changes(changes)
+        == "environmentVariables: LEVEL changed, OLD removed, TOKEN added; umask: not set -> 000"
+    )
     assert changes[:3] == (
         ("environmentVariables.LEVEL", "***", "*** (new)"),
         ("environmentVariables.OLD", "***", None),
@@ -80,11 +83,11 @@ def test__environment__shows_names_alone() -> None:
 
 def test__secrets_in_commands__are_hidden() -> None:
     new = replace(WORKER, arguments="--token S3", probe=ProbeSpec(command="curl http://u:S3@h", path="/?token=S3"))
-    assert "S3" not in repr(differences(WORKER, new))
+    assert "S3" not in repr(diff_specs(WORKER, new))
 
 
 def test__changes__are_plain_data_for_processes_of_other_versions() -> None:
     new = replace(WORKER, arguments="-v", restart=RestartSpec(type=RestartType.TEMPORARY), environment=(("A", "b"),))
-    changes: tuple[Change, ...] = differences(WORKER, new)
+    changes: tuple[ValueChange, ...] = diff_specs(WORKER, new)
     assert len(changes) == 3
     assert b"quaestor" not in pickle.dumps(changes)

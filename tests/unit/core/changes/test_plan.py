@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.agent.launch import compute_fingerprints
 from quaestor_actors.core.changes import plan
-from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import (
@@ -33,39 +33,39 @@ def with_worker(worker: AgentSpec) -> ClusterSpec:
 
 
 def actions(new: ClusterSpec, old: ClusterSpec = OLD) -> list[tuple[str, str]]:
-    return [(action.verb, action.subject) for action in plan.diff(old, new).actions]
+    return [(action.verb, action.subject) for action in plan.build_plan(old, new).actions]
 
 
 def test__diff__nothing_changed__is_empty() -> None:
-    assert plan.diff(OLD, replace(OLD)) == Plan()
+    assert plan.build_plan(OLD, replace(OLD)) == ChangePlan()
 
 
 def test__diff__new_cluster_name__is_refused_with_both_names() -> None:
-    refused = plan.diff(OLD, replace(OLD, name="other"))
+    refused = plan.build_plan(OLD, replace(OLD, name="other"))
     assert refused.actions == ()
     assert refused.refusal == "the cluster is called 'demo', and its name cannot change to 'other' while it runs"
 
 
 def test__diff__agent_added__starts() -> None:
     new = AgentSpec(agent_type="Cache", executable="/bin/cache", process_count=3)
-    (action,) = plan.diff(OLD, replace(OLD, agents=(*OLD.agents, new))).actions
-    assert action == Action(subject="Cache", verb="start", detail="3 members, added")
+    (action,) = plan.build_plan(OLD, replace(OLD, agents=(*OLD.agents, new))).actions
+    assert action == PlanAction(subject="Cache", verb="start", detail="3 members, added")
 
 
 def test__former_agents__are_removed_and_not_configured_again() -> None:
     without = replace(OLD, agents=(WORKER,))
-    (store,) = plan.former_agents(OLD, without)
+    (store,) = plan.list_removed_agents(OLD, without)
     assert store == replace(STORE, shutdown_action=ShutdownAction.KILL)
-    assert plan.former_agents(without, replace(without, agents=()), (store,)) == (
+    assert plan.list_removed_agents(without, replace(without, agents=()), (store,)) == (
         store,
         replace(WORKER, shutdown_action=ShutdownAction.KILL),
     )
-    assert plan.former_agents(without, OLD, (store,)) == ()
+    assert plan.list_removed_agents(without, OLD, (store,)) == ()
 
 
 def test__diff__agent_removed__stops() -> None:
-    (action,) = plan.diff(OLD, replace(OLD, agents=(WORKER,))).actions
-    assert action == Action(subject="Store", verb="stop", detail="1 member, no longer configured")
+    (action,) = plan.build_plan(OLD, replace(OLD, agents=(WORKER,))).actions
+    assert action == PlanAction(subject="Store", verb="stop", detail="1 member, no longer configured")
 
 
 def test__diff__scaled_up_and_down__only_the_difference() -> None:
@@ -94,7 +94,7 @@ def test__diff__one_port__replaces_one_member() -> None:
 )
 def test__diff__what_a_process_is_started_with__replaces_all_members(changed: AgentSpec) -> None:
     assert actions(with_worker(changed)) == [("replace", "Worker/1"), ("replace", "Worker/2")]
-    assert not set(fingerprints(WORKER).values()) & set(fingerprints(changed).values())
+    assert not set(compute_fingerprints(WORKER).values()) & set(compute_fingerprints(changed).values())
 
 
 @pytest.mark.parametrize(
@@ -108,11 +108,11 @@ def test__diff__what_a_process_is_started_with__replaces_all_members(changed: Ag
 )
 def test__diff__other_settings__stop_no_member(changed: AgentSpec) -> None:
     assert {verb for verb, _ in actions(with_worker(changed))} <= {"change"}
-    assert fingerprints(WORKER) == fingerprints(changed)
+    assert compute_fingerprints(WORKER) == compute_fingerprints(changed)
 
 
 def lines(new: ClusterSpec, old: ClusterSpec = OLD) -> list[str]:
-    return [str(action) for action in plan.diff(old, new).actions]
+    return [str(action) for action in plan.build_plan(old, new).actions]
 
 
 def test__diff__scaled_and_another_setting__both_are_shown() -> None:
@@ -127,7 +127,7 @@ def test__diff__secrets__are_in_no_line() -> None:
     secretive = replace(WORKER, environment=(("PASSWORD", "hunter2"),), arguments="--token hunter2")
     other = replace(WORKER, environment=(("PASSWORD", "hunter3"),), arguments="--token hunter3")
     for before, after in ((WORKER, secretive), (secretive, other), (other, WORKER)):
-        found = plan.diff(with_worker(before), with_worker(after))
+        found = plan.build_plan(with_worker(before), with_worker(after))
         assert len(found.actions) == 2
         assert "hunter" not in repr(found)
 
@@ -168,7 +168,7 @@ def test__diff__another_order_of_variables_and_limits__is_no_change() -> None:
     old = replace(WORKER, environment=(("A", "1"), ("B", "2")), rlimits=(("core", 0), ("nofile", 10)))
     new = replace(old, environment=old.environment[::-1], rlimits=old.rlimits[::-1])
     assert lines(with_worker(new), with_worker(old)) == []
-    assert plan.in_former_order(with_worker(old), with_worker(new)) == with_worker(old)
+    assert plan.with_previous_order(with_worker(old), with_worker(new)) == with_worker(old)
     assert lines(with_worker(replace(new, startup_deadline_s=1.0)), with_worker(old)) == [
         "change   Worker: startupWaitSeconds: 8 -> 1"
     ]
@@ -181,14 +181,14 @@ def test__summed_up__many_members_with_the_same_change__share_a_line() -> None:
     found = plan_change(old, None, new, {"Many/7": RunningMember(is_stopped=True)}).plan
     assert len(found.actions) == 302
     umask = "umask: not set -> 027"
-    assert [str(action).partition(" (step")[0] for action in plan.summed_up(found.actions)] == [
+    assert [str(action).partition(" (step")[0] for action in plan.summarize_actions(found.actions)] == [
         f"replace  Many/1-6, 8-300 (299 members): {umask}",
         f"replace  Worker/1: {umask}",
         f"replace  Worker/2: {umask}",
         f"change   Many/7: {umask}; it is stopped, and changes at its next start",
     ]
-    moved = [Action(subject=f"F/{number}", verb="replace", detail=f"port {number}") for number in range(9)]
-    assert plan.summed_up(moved) == tuple(moved)
+    moved = [PlanAction(subject=f"F/{number}", verb="replace", detail=f"port {number}") for number in range(9)]
+    assert plan.summarize_actions(moved) == tuple(moved)
 
 
 @pytest.mark.parametrize(
@@ -223,8 +223,8 @@ def test__diff__services_outside_of_the_cluster__change_the_registry() -> None:
 
 
 def test__fingerprints__members_on_their_own_ports__differ_and_repeat() -> None:
-    assert len(set(fingerprints(WORKER).values())) == 2
-    assert fingerprints(WORKER) == fingerprints(replace(WORKER))
+    assert len(set(compute_fingerprints(WORKER).values())) == 2
+    assert compute_fingerprints(WORKER) == compute_fingerprints(replace(WORKER))
 
 
 HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="10.0.0.2"))
@@ -244,7 +244,7 @@ FLOATING = replace(
 )
 def test__diff__settings_of_running_actors__are_refused(changes: dict[str, Any], names: str) -> None:
     old = replace(OLD, hosts=HOSTS, host="a1")
-    assert plan.diff(old, replace(old, **changes)) == Plan(
+    assert plan.build_plan(old, replace(old, **changes)) == ChangePlan(
         refusal=f"{names} cannot change while the cluster runs, as its actors were started with that; "
         "stop it on this host, and start it again"
     )
@@ -255,7 +255,9 @@ def test__diff__pinned_to_more_hosts__is_a_change_here() -> None:
 
 
 def floating_actions(new: AgentSpec) -> list[str]:
-    return [str(action) for action in plan.diff(replace(OLD, agents=(FLOATING,)), replace(OLD, agents=(new,))).actions]
+    return [
+        str(action) for action in plan.build_plan(replace(OLD, agents=(FLOATING,)), replace(OLD, agents=(new,))).actions
+    ]
 
 
 def test__diff__members_of_a_floating_agent__stay_where_they_are() -> None:
@@ -272,17 +274,20 @@ def test__diff__members_of_a_floating_agent__stay_where_they_are() -> None:
 def test__diff__another_etcd_under_a_floating_agent__is_refused() -> None:
     old = replace(OLD, agents=(FLOATING,), hosts=HOSTS, stores=(StoreSpec(endpoints=(("e1", 1), ("e2", 2))),))
     other = replace(old, stores=(StoreSpec(endpoints=(("e3", 1),)),))
-    assert plan.diff(old, other).refusal == (
+    assert plan.build_plan(old, other).refusal == (
         "etcd cannot change while members float, as hosts with different etcds would run the same members; "
         "stop the cluster on all hosts, or keep an endpoint of the old etcd"
     )
-    assert plan.diff(old, replace(other, agents=())).refusal is None
-    assert plan.diff(old, replace(old, stores=(StoreSpec(endpoints=(("e3", 1), ("e2", 2))),))).refusal is None
+    assert plan.build_plan(old, replace(other, agents=())).refusal is None
+    assert plan.build_plan(old, replace(old, stores=(StoreSpec(endpoints=(("e3", 1), ("e2", 2))),))).refusal is None
 
 
 def test__diff__members_with_another_token__are_not_replaced_by_a_configuration() -> None:
     old = replace(FLOATING, tokens=(7,))
-    assert plan.diff(replace(OLD, agents=(old,)), replace(OLD, agents=(replace(FLOATING, numbers=()),))) == Plan()
+    assert (
+        plan.build_plan(replace(OLD, agents=(old,)), replace(OLD, agents=(replace(FLOATING, numbers=()),)))
+        == ChangePlan()
+    )
 
 
 def test__diff__fewer_members_of_a_floating_agent__stops_the_last_ones() -> None:
@@ -292,15 +297,15 @@ def test__diff__fewer_members_of_a_floating_agent__stops_the_last_ones() -> None
 
 def test__diff__floating_agent_added_or_removed__shows_the_number_of_members() -> None:
     with_floating = replace(OLD, agents=(*OLD.agents, replace(FLOATING, numbers=())))
-    (added,) = plan.diff(OLD, with_floating).actions
+    (added,) = plan.build_plan(OLD, with_floating).actions
     assert str(added) == "start    F: 2 members on all hosts together, added"
-    (removed,) = plan.diff(with_floating, OLD).actions
+    (removed,) = plan.build_plan(with_floating, OLD).actions
     assert str(removed) == "stop     F: 2 members on all hosts together, no longer configured"
 
 
 def test__diff__agent_that_begins_to_float__stops_its_members_here() -> None:
     old = replace(OLD, agents=(replace(FLOATING, floating=None, numbers=None),))
-    actions = plan.diff(old, replace(OLD, agents=(replace(FLOATING, numbers=()),))).actions
+    actions = plan.build_plan(old, replace(OLD, agents=(replace(FLOATING, numbers=()),))).actions
     assert [(action.verb, action.subject) for action in actions] == [("stop", "F/1"), ("stop", "F/2"), ("change", "F")]
 
 
@@ -309,7 +314,7 @@ def test__members__are_those_of_this_host_with_their_own_ports() -> None:
     assert agent.members == {"Worker/1": 1, "Worker/2": 2, "Worker/3": 3}
     some = replace(agent, numbers=(3, 1))
     assert some.members == {"Worker/3": 3, "Worker/1": 1}
-    assert fingerprints(some) == {name: fingerprints(agent)[name] for name in ("Worker/3", "Worker/1")}
+    assert compute_fingerprints(some) == {name: compute_fingerprints(agent)[name] for name in ("Worker/3", "Worker/1")}
     assert replace(agent, numbers=()).members == {}
 
 
@@ -333,12 +338,12 @@ def lacking(*agents: AgentSpec, complaints: tuple[str, ...]) -> ClusterSpec:
 
 def test__missing_disk__does_not_prevent_other_changes() -> None:
     other = AgentSpec(agent_type="New", executable="/bin/sleep")
-    assert plan.lacks_nothing_new(
+    assert plan.has_no_new_missing_prerequisite(
         OLD_WITH_FILES, lacking(replace(WITH_FILES, process_count=3), BARE, other, complaints=AWAY)
     )
     places = ("/etc/quaestor/tool", "/usr/bin/tool", "/opt/bin/tool")
     unfound = replace(BARE, executable=places[0], places=places)
-    assert plan.lacks_nothing_new(
+    assert plan.has_no_new_missing_prerequisite(
         OLD_WITH_FILES,
         lacking(WITH_FILES, unfound, complaints=(f"no such program; looked for {places[0]} and in PATH",)),
     )
@@ -354,5 +359,5 @@ def test__missing_disk__does_not_prevent_other_changes() -> None:
 )
 def test__typing_error_in_a_changed_file__is_refused(changes: dict[str, str], complaint: str) -> None:
     changed = lacking(replace(WITH_FILES, **changes), BARE, complaints=(*AWAY, complaint))
-    assert not plan.lacks_nothing_new(OLD_WITH_FILES, changed)
-    assert plan.diff(OLD_WITH_FILES, changed).refusal == "; ".join(changed.lacks)
+    assert not plan.has_no_new_missing_prerequisite(OLD_WITH_FILES, changed)
+    assert plan.build_plan(OLD_WITH_FILES, changed).refusal == "; ".join(changed.lacks)

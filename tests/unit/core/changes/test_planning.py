@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.changes import interim, leaving
-from quaestor_actors.core.changes.planning import NOT_UNDONE, TWO_PROCESSES, RunningMember, plan_change
-from quaestor_actors.core.changes.verdict import Canary, Change
+from quaestor_actors.core.changes.planning import NO_UNDO_EFFECT, OVERLAP_EFFECT, RunningMember, plan_change
+from quaestor_actors.core.changes.verdict import Canary, ConfigurationChange
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import (
@@ -94,9 +94,9 @@ def test__migration_that_has_not_completed__runs_in_the_next_change():
 
 
 def test__rollback__runs_no_migration__and_says_so():
-    plan = plan_of(release(SHOP), SHOP, {"Migrate/1": RunningMember(has_completed=True)}, goes_back=True)
+    plan = plan_of(release(SHOP), SHOP, {"Migrate/1": RunningMember(has_completed=True)}, is_rollback=True)
     assert not any(each.startswith("run") for each in plan.steps)
-    assert effects(plan)["Migrate/1"] == f"it does not run; {NOT_UNDONE}"
+    assert effects(plan)["Migrate/1"] == f"it does not run; {NO_UNDO_EFFECT}"
 
 
 def test__removals_and_jobs__belong_to_the_commit():
@@ -113,8 +113,8 @@ def test__removals_and_jobs__belong_to_the_commit():
 @pytest.mark.parametrize(
     ("values", "member", "effect"),
     [
-        ({}, RunningMember(), TWO_PROCESSES),
-        ({"ports": (80,)}, RunningMember(shares_port=True), TWO_PROCESSES),
+        ({}, RunningMember(), OVERLAP_EFFECT),
+        ({"ports": (80,)}, RunningMember(shares_port=True), OVERLAP_EFFECT),
         (
             {"ports": (80,)},
             RunningMember(),
@@ -130,7 +130,7 @@ def test__removals_and_jobs__belong_to_the_commit():
 def test__replacement__says_whether_two_processes_run_or_none(values, member, effect):
     old = cluster(server("Web", **values))
     action = plan_of(old, release(old), {"Web/1": member}).actions[0]
-    assert (action.effect, action.has_gap) == (effect, effect != TWO_PROCESSES)
+    assert (action.effect, action.has_gap) == (effect, effect != OVERLAP_EFFECT)
 
 
 @pytest.mark.parametrize(
@@ -165,17 +165,23 @@ def test__change_during_a_canary__is_planned_from_the_last_good_one__and_undoes_
     good = cluster(server("Web", process_count=2), server("Mail"))
     members = {"Web/1": RunningMember(is_changed=True), "Web/2": RunningMember()}
     plan = plan_change(
-        release(good, "Web"), Change(number=2, former=good, canary=Canary(count=1)), release(good, "Mail"), members
+        release(good, "Web"),
+        ConfigurationChange(number=2, previous_spec=good, canary=Canary(count=1)),
+        release(good, "Mail"),
+        members,
     ).plan
     assert ({each.subject for each in plan.actions}, plan.steps[0]) == ({"Web/1", "Mail/1"}, "prove Mail")
 
 
 def test__until_the_commit__actors_and_the_balancer_stay__unless_new_members_may_need_it():
     old = cluster(actors=(ActorSpec(name="a", class_name="m:A"),), balancer=BalancerSpec())
-    change, new = Change(number=2, former=old), cluster(server("Web", essential=True), balancer=BalancerSpec(port=1))
-    assert interim.merge(new, change) == replace(old, agents=(server("Web"),))
+    change, new = (
+        ConfigurationChange(number=2, previous_spec=old),
+        cluster(server("Web", essential=True), balancer=BalancerSpec(port=1)),
+    )
+    assert interim.build_interim_spec(new, change) == replace(old, agents=(server("Web"),))
     with_xds = BalancerSpec(xds=XdsSpec(port=2))
-    assert interim.merge(replace(new, balancer=with_xds), change).balancer == with_xds
+    assert interim.build_interim_spec(replace(new, balancer=with_xds), change).balancer == with_xds
 
 
 def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
@@ -186,7 +192,7 @@ def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
 
 def test__agent_that_awaits_several_others__always_names_the_same_one():
     renamed = frozenset(("New", f"Old{number:02}") for number in range(100))
-    assert leaving.find_awaited(leaving.Leaving(renamed=renamed), ClusterAgents())["New"] == "Old99"
+    assert leaving.find_start_blockers(leaving.LeavingAgents(renamed_pairs=renamed), ClusterAgents())["New"] == "Old99"
 
 
 def test__changed_balancer__announces_its_gap():

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.agent.launch import compute_fingerprints
 from quaestor_actors.core.changes import plan
-from quaestor_actors.core.changes.scaling import Unscalable, scaled
+from quaestor_actors.core.changes.scaling import Unscalable, scale_agent
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, AgentSpec, BalancerSpec, ClusterSpec
 
 FIXED = AgentSpec(agent_type="Fixed", executable="/bin/worker", process_count=3, ports=(5161, 5162, 5163))
@@ -27,9 +27,9 @@ SPEC = ClusterSpec(
 
 
 def actions(agent: str, count: int) -> list[tuple[str, str]]:
-    new = scaled(SPEC, agent, count)
+    new = scale_agent(SPEC, agent, count)
     assert isinstance(new, ClusterSpec)
-    return [(action.verb, action.subject) for action in plan.diff(SPEC, new).actions]
+    return [(action.verb, action.subject) for action in plan.build_plan(SPEC, new).actions]
 
 
 def test__more__starts_the_missing_members() -> None:
@@ -43,21 +43,21 @@ def test__fewer__stops_the_last_ones() -> None:
 
 def test__never_run_twice__has_one_member_at_most() -> None:
     spec = replace(SPEC, agents=(replace(FREE, process_count=0, never_run_twice=True),))
-    assert isinstance(scaled(spec, "Free", 1), ClusterSpec)
-    assert scaled(spec, "Free", 2) == Unscalable(
+    assert isinstance(scale_agent(spec, "Free", 1), ClusterSpec)
+    assert scale_agent(spec, "Free", 2) == Unscalable(
         reason="Free has `neverRunTwice`, so it cannot have 2 members: they would use the same data"
     )
 
 
 def test__same_number__changes_nothing() -> None:
-    assert scaled(SPEC, "Free", 2) == SPEC
+    assert scale_agent(SPEC, "Free", 2) == SPEC
 
 
 def test__fewer_and_back__restores_the_specification() -> None:
-    fewer = scaled(SPEC, "Fixed", 1)
+    fewer = scale_agent(SPEC, "Fixed", 1)
     assert isinstance(fewer, ClusterSpec)
-    assert fingerprints(fewer.agents[0])["Fixed/1"] == fingerprints(FIXED)["Fixed/1"]
-    assert scaled(fewer, "Fixed", 3) == SPEC
+    assert compute_fingerprints(fewer.agents[0])["Fixed/1"] == compute_fingerprints(FIXED)["Fixed/1"]
+    assert scale_agent(fewer, "Fixed", 3) == SPEC
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test__fewer_and_back__restores_the_specification() -> None:
     ],
 )
 def test__impossible_number__is_refused_with_a_reason(agent: str, count: int, reason: str) -> None:
-    refused = scaled(SPEC, agent, count)
+    refused = scale_agent(SPEC, agent, count)
     assert isinstance(refused, Unscalable)
     assert reason in refused.reason
     assert not refused.is_unknown
@@ -80,20 +80,20 @@ def test__impossible_number__is_refused_with_a_reason(agent: str, count: int, re
 
 def test__many_ports__are_shown_as_a_range() -> None:
     many = replace(FIXED, ports=tuple(range(5001, 5021)), process_count=20)
-    refused = scaled(replace(SPEC, agents=(many,)), "Fixed", 21)
+    refused = scale_agent(replace(SPEC, agents=(many,)), "Fixed", 21)
     assert isinstance(refused, Unscalable)
     assert "20 ports (5001 to 5020)" in refused.reason
 
 
 def test__unknown_agent__is_marked_as_unknown() -> None:
-    refused = scaled(SPEC, "Nobody", 1)
+    refused = scale_agent(SPEC, "Nobody", 1)
     assert refused == Unscalable(reason="there is no agent 'Nobody'", is_unknown=True)
 
 
 def test__scaled_agents__are_listed_until_they_match_the_configuration_again() -> None:
     spec, scaled_agents = SPEC, []
     for agent, count in (("Free", 4), ("Fixed", 1), ("Free", 7), ("Fixed", 3), ("Free", 2)):
-        after = scaled(spec, agent, count)
+        after = scale_agent(spec, agent, count)
         assert isinstance(after, ClusterSpec)
         spec = after
         scaled_agents.append(spec.scaled)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quaestor_actors.core.diagnosis.certificates import certificates_of
+from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import ApiSpec, BalancerSpec, ClusterSpec, StoreSpec
 
@@ -14,7 +14,7 @@ def test__certificates__of_the_servers_and_of_the_cluster_as_a_client() -> None:
         api=ApiSpec(port=1, certificate="/api.pem", private_key_file="/api.key"),
         stores=(StoreSpec(endpoints=(("a1", 2379),), tls=ClientTls(client_certificate="/both.pem")),),
     )
-    assert certificates_of(spec) == (
+    assert list_certificates(spec) == (
         ("/api.pem", "/api.key"),
         ("/balancer.pem", "/balancer.key"),
         ("/both.pem", "/both.pem"),
@@ -22,4 +22,4 @@ def test__certificates__of_the_servers_and_of_the_cluster_as_a_client() -> None:
 
 
 def test__cluster_without_tls__has_none() -> None:
-    assert certificates_of(ClusterSpec(name="demo", balancer=BalancerSpec(), api=ApiSpec(port=1))) == ()
+    assert list_certificates(ClusterSpec(name="demo", balancer=BalancerSpec(), api=ApiSpec(port=1))) == ()

@@ -7,22 +7,22 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from quaestor_actors.core.diagnosis.problems import (
-    SKEW_S,
+    MAX_CLOCK_SKEW_S,
     Severity,
-    of_certificate,
-    of_clock,
-    of_descriptors,
-    of_etcd,
-    of_version,
+    check_certificate_expiry,
+    check_clock_skew,
+    check_descriptor_limit,
+    check_etcd_version,
+    check_package_version,
 )
 
 
 @pytest.mark.parametrize(
     ("offset_s", "uncertainty_s", "expected"),
     [
-        (SKEW_S, 0.0, None),
-        (-SKEW_S, 0.0, None),
-        (SKEW_S + 0.1, 0.0, "2 s ahead of"),
+        (MAX_CLOCK_SKEW_S, 0.0, None),
+        (-MAX_CLOCK_SKEW_S, 0.0, None),
+        (MAX_CLOCK_SKEW_S + 0.1, 0.0, "2 s ahead of"),
         (-90.0, 1.0, "90 s behind"),
         (3.0, 1.5, None),
     ],
@@ -30,13 +30,13 @@ from quaestor_actors.core.diagnosis.problems import (
 def test__clock__is_a_problem_beyond_the_measurement_error(
     offset_s: float, uncertainty_s: float, expected: str | None
 ) -> None:
-    found = of_clock(offset_s, uncertainty_s=uncertainty_s, where="a:1")
+    found = check_clock_skew(offset_s, uncertainty_s=uncertainty_s, where="a:1")
     assert (found is None) if expected is None else (found is not None and expected in found.what)
 
 
 def test__descriptors__as_many_as_members_may_need() -> None:
-    assert of_descriptors(296, members=10, where="x") is None
-    found = of_descriptors(295, members=10, where="x")
+    assert check_descriptor_limit(296, members=10, where="x") is None
+    found = check_descriptor_limit(295, members=10, where="x")
     assert found is not None
     assert (found.severity, found.what) == (
         Severity.ERROR,
@@ -49,7 +49,7 @@ def test__descriptors__as_many_as_members_may_need() -> None:
     [("1.76.0", True), ("1.77.0rc1", True), ("2.0", True), ("1.75.9", False), ("1.8.0", False), (None, False)],
 )
 def test__package__must_be_new_enough(installed: str | None, *, fits: bool) -> None:
-    found = of_version("grpcio", installed=installed, needed=(1, 76, 0), where="x")
+    found = check_package_version("grpcio", installed=installed, needed=(1, 76, 0), where="x")
     assert (found is None) == fits
 
 
@@ -66,7 +66,7 @@ def test__package__must_be_new_enough(installed: str | None, *, fits: bool) -> N
     ],
 )
 def test__etcd__with_known_bugs__is_a_problem_with_the_fixed_version(version: str, faults: int, remedy: str) -> None:
-    found = of_etcd(version, where="a:1")
+    found = check_etcd_version(version, where="a:1")
     assert found is not None
     assert (found.severity, found.what.count(";") + 1) == (Severity.WARNING, faults)
     assert found.what.startswith(f"etcd {version} has known bugs: ")
@@ -75,7 +75,7 @@ def test__etcd__with_known_bugs__is_a_problem_with_the_fixed_version(version: st
 
 @pytest.mark.parametrize("version", ["3.4.31", "3.5.13", "3.6.0-alpha.0", "4.0.0", "", "unknown"])
 def test__etcd__without_known_bugs__is_no_problem(version: str) -> None:
-    assert of_etcd(version, where="a:1") is None
+    assert check_etcd_version(version, where="a:1") is None
 
 
 @pytest.mark.parametrize(
@@ -96,6 +96,6 @@ def test__certificate__is_a_problem_when_it_should_be_renewed(
 ) -> None:
     ends = datetime(2030, 1, 31, 12, 5, tzinfo=UTC)
     begins, now = ends - timedelta(days=valid_days), ends - timedelta(days=left_days)
-    found = of_certificate(begins, ends, now=now, file="/a.pem")
+    found = check_certificate_expiry(begins, ends, now=now, file="/a.pem")
     assert (found and found.severity) == severity
     assert found is None or found.what.endswith("on 2030-01-31 at 12:05 UTC")

@@ -7,10 +7,10 @@ from collections.abc import Collection
 import pytest
 from support.live_view_story import Story, registration
 
-from quaestor_actors.core.balancing.live_view import HealthChanged, LiveEntry, LoadFailed
+from quaestor_actors.core.balancing.live_view import HealthChanged, LiveEntry, LoadRequestFailed
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.dns import choice
-from quaestor_actors.core.dns.choice import choose
+from quaestor_actors.core.dns.choice import choose_locations
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 
@@ -23,7 +23,7 @@ def chosen(story: Story, *, others: Collection[Registration] = ()) -> dict[int, 
     def in_order(entries: list[LiveEntry]) -> None:
         entries.sort(key=lambda each: each.registration.location)
 
-    found = choose(story.view, ("", "Worker"), others=others, shuffle=in_order)
+    found = choose_locations(story.view, ("", "Worker"), non_grpc_servers=others, shuffle=in_order)
     return {each.location.port: max(each.weight // 100, 1) for each in found}
 
 
@@ -57,7 +57,7 @@ def test__full_locations__still_get_some_clients() -> None:
 def test__servers_without_loads__are_equal() -> None:
     story = Story(ONE, TWO, THREE)
     story.serve(ONE)
-    story.on(LoadFailed(registration=ONE, reason="unknown method", is_refusal=True))
+    story.on(LoadRequestFailed(registration=ONE, reason="unknown method", is_refusal=True))
     for each in (TWO, THREE):
         story.on(HealthChanged(registration=each, health=Health.UNREACHABLE, detail="Socket closed"))
     assert chosen(story, others={TWO}) == {1: 100, 2: 100}

@@ -8,18 +8,25 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.core.dns.names import Meaning, Missing, ServiceName, meaning_of, name_of_address, name_of_server
+from quaestor_actors.core.dns.names import (
+    NoRecordsReason,
+    ResolvedName,
+    ServiceName,
+    format_address_name,
+    format_server_name,
+    resolve_name,
+)
 
 GREETER, PROD, ORDERS, ODD = ("", "Greeter"), ("prod", "Greeter"), ("", "shop.v1.Orders"), ("eu.west", "My/Odd näme")
 SERVICES = [ORDERS, ODD, PROD, GREETER]
 
 
 def host(service: tuple[str, str]) -> ServiceName:
-    return ServiceName(service=service, is_host=True)
+    return ServiceName(service=service, has_addresses=True)
 
 
 def srv(service: tuple[str, str]) -> ServiceName:
-    return ServiceName(service=service, is_host=False)
+    return ServiceName(service=service, has_addresses=False)
 
 
 @pytest.mark.parametrize(
@@ -33,25 +40,25 @@ def srv(service: tuple[str, str]) -> ServiceName:
         ("My/Odd näme.eu.west", host(ODD)),
         ("_grpc._tcp.Greeter", srv(GREETER)),
         ("_postgresql._tcp.greeter.prod", srv(PROD)),
-        ("Greeter.test", Missing.NAME),
-        ("reeter", Missing.NAME),
-        ("x.greeter", Missing.NAME),
-        ("_udp.greeter", Missing.NAME),
-        ("_grpc._tcp.nobody", Missing.NAME),
-        ("_grpc._tcp.prod", Missing.NAME),
+        ("Greeter.test", NoRecordsReason.NAME),
+        ("reeter", NoRecordsReason.NAME),
+        ("x.greeter", NoRecordsReason.NAME),
+        ("_udp.greeter", NoRecordsReason.NAME),
+        ("_grpc._tcp.nobody", NoRecordsReason.NAME),
+        ("_grpc._tcp.prod", NoRecordsReason.NAME),
     ],
 )
-def test__a_name__means_a_service(name: str, meaning: Meaning) -> None:
-    assert meaning_of(name, SERVICES) == meaning
+def test__a_name__means_a_service(name: str, meaning: ResolvedName) -> None:
+    assert resolve_name(name, SERVICES) == meaning
 
 
 @pytest.mark.parametrize("name", ["prod", "v1.orders", "west", "_tcp.greeter", "_tcp.greeter.prod", "addr"])
 def test__a_name_between_the_domain_and_a_service__exists_without_data(name: str) -> None:
-    assert meaning_of(name, SERVICES) is Missing.DATA
+    assert resolve_name(name, SERVICES) is NoRecordsReason.DATA
 
 
 def test__grpc_asks_for_balancers_of_its_old_protocol__there_are_none() -> None:
-    assert meaning_of("_grpclb._tcp.Greeter", SERVICES) is Missing.NAME
+    assert resolve_name("_grpclb._tcp.Greeter", SERVICES) is NoRecordsReason.NAME
 
 
 @pytest.mark.parametrize(
@@ -66,7 +73,7 @@ def test__several_services_have_one_name__the_first_in_alphabetical_order_gets_i
     name: str, services: list[tuple[str, str]], first: tuple[str, str]
 ) -> None:
     for order in (services, services[::-1]):
-        assert meaning_of(name, order) == host(first)
+        assert resolve_name(name, order) == host(first)
 
 
 @pytest.mark.parametrize(
@@ -74,21 +81,21 @@ def test__several_services_have_one_name__the_first_in_alphabetical_order_gets_i
     [("10.0.0.7", "10-0-0-7.addr"), ("::1", "0000-0000-0000-0000-0000-0000-0000-0001.addr")],
 )
 def test__an_address__has_a_name(address: str, name: str) -> None:
-    assert name_of_address(ip_address(address)) == name
+    assert format_address_name(ip_address(address)) == name
 
 
 @given(st.ip_addresses())
 def test__the_names_of_an_address_and_of_a_server__mean_the_address(address: IPv6Address) -> None:
-    for name in (name_of_address(address), name_of_server(address, 8080)):
-        assert meaning_of(name, [("addr", "Greeter")]) == address
+    for name in (format_address_name(address), format_server_name(address, 8080)):
+        assert resolve_name(name, [("addr", "Greeter")]) == address
 
 
 @pytest.mark.parametrize("name", ["1.addr", "256-0-0-1.addr", "0-0-0-0-0-0-0-1.addr", "-1.addr", "x.10-0-0-7.addr"])
 def test__something_else_among_the_addresses__does_not_exist(name: str) -> None:
-    assert meaning_of(name, SERVICES) is Missing.NAME
+    assert resolve_name(name, SERVICES) is NoRecordsReason.NAME
 
 
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(max_size=4), st.text(min_size=1, max_size=4))))
 def test__any_name_and_services__there_is_a_meaning(name: str, services: list[tuple[str, str]]) -> None:
-    found = meaning_of(name, services)
+    found = resolve_name(name, services)
     assert not isinstance(found, ServiceName) or found.service in services

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 
 from quaestor_actors.core.etcd.founding import (
+    DataStatus,
     DiskState,
     HostReport,
-    Silence,
-    Standing,
-    Step,
-    founding_token,
-    next_step,
+    NoReport,
+    StartupAction,
+    build_founding_token,
+    decide_startup,
 )
-from quaestor_actors.core.etcd.membership import Admission, ListedMember, admission
+from quaestor_actors.core.etcd.membership import AdmissionStep, ListedMember, plan_admission
 
 
 @dataclass
@@ -43,7 +43,7 @@ class SimHost:
     runs: bool = False
     """Whether etcd runs."""
     is_cut: bool = False
-    reports: dict[str, HostReport | Silence] | None = None
+    reports: dict[str, HostReport | NoReport] | None = None
     """What it has heard from the others, perhaps some time ago; None: it has not asked since it last did something."""
     invited: dict[str, str] = field(default_factory=dict)
     """The addresses of the hosts that it has made members, with their tickets."""
@@ -66,7 +66,7 @@ class FoundingWorld:
         """The members whose data are lost."""
 
     def _empty(self) -> DiskState:
-        return DiskState(standing=Standing.EMPTY, ticket=f"t{next(self._numbers)}")
+        return DiskState(status=DataStatus.EMPTY, ticket=f"t{next(self._numbers)}")
 
     # What hosts see
 
@@ -87,7 +87,9 @@ class FoundingWorld:
         disk = host.disk
         if host.runs and not self._has_daemons and disk.founders != asker.disk.founders:
             disk = replace(disk, founders={})
-        return HostReport(disk=disk, hosts=host.hosts, members=members, invited=frozenset(host.invited.values()))
+        return HostReport(
+            disk=disk, hosts=host.hosts, members=members, invited_tickets=frozenset(host.invited.values())
+        )
 
     # What happens
 
@@ -95,7 +97,7 @@ class FoundingWorld:
         """Have a host ask the others."""
         reachable = self._reachable(host)
         found = {each.address: self._report(each, host) for each in reachable}
-        host.reports = {address: found.get(address, Silence.LOST) for address in host.hosts - {host.address}}
+        host.reports = {address: found.get(address, NoReport.LOST) for address in host.hosts - {host.address}}
 
     def act(self, host: SimHost, *, changes: int = 9, is_answered: bool = True) -> None:
         """Have a host do what follows from what it has heard.
@@ -108,34 +110,38 @@ class FoundingWorld:
         reports, host.reports = host.reports, None
         if reports is None:
             return
-        next_ = next_step(host.address, host.disk, host.hosts, reports)
+        next_ = decide_startup(host.address, host.disk, host.hosts, reports)
         if host.runs:
             # The daemon only looks whether the data are of use.
-            if host.disk.standing is Standing.FOUNDING and not self._voters(host) and next_.step is Step.MOVE_ASIDE:
+            if (
+                host.disk.status is DataStatus.FOUNDING
+                and not self._voters(host)
+                and next_.action is StartupAction.MOVE_ASIDE
+            ):
                 self.stop(host)
             return
-        match next_.step:
-            case Step.AGREE:
+        match next_.action:
+            case StartupAction.RECORD_FOUNDERS:
                 host.disk = replace(host.disk, founders=dict(next_.founders))
-            case Step.FOUND:
+            case StartupAction.FOUND:
                 self._found(host, dict(next_.founders))
-            case Step.GO_ON:
+            case StartupAction.CONTINUE:
                 host.runs = True
-            case Step.MOVE_ASIDE:
+            case StartupAction.MOVE_ASIDE:
                 self._forget(host)
-            case Step.ASK:
+            case StartupAction.ASK_TO_JOIN:
                 reachable = {each.address: each for each in self._reachable(host)}
-                if asked := [reachable[each] for each in next_.asks if each in reachable]:
+                if asked := [reachable[each] for each in next_.hosts_to_ask if each in reachable]:
                     self._admit(asked[0], host, changes=changes, is_answered=is_answered)
 
     def _found(self, host: SimHost, founders: dict[str, str]) -> None:
-        token = founding_token(founders)
+        token = build_founding_token(founders)
         self.clusters.setdefault(token, SimCluster({f"{token}/{each}": each for each in founders}))
         self._start(host, token, f"{token}/{host.address}", founders)
 
     def _start(self, host: SimHost, cluster: str, member: str, founders: dict[str, str]) -> None:
         assert member not in self.forgetful, f"{host.address} takes part as {member}, whose data are lost"
-        host.disk = DiskState(standing=Standing.FOUNDING, founders=founders, member_id=member, cluster_id=cluster)
+        host.disk = DiskState(status=DataStatus.FOUNDING, founders=founders, member_id=member, cluster_id=cluster)
         host.writes, host.runs = 0, True
 
     def _admit(self, asked: SimHost, newcomer: SimHost, *, changes: int, is_answered: bool) -> None:
@@ -155,16 +161,16 @@ class FoundingWorld:
                 )
                 for member, url in cluster.members.items()
             ]
-            change = admission(listed, newcomer.address, asked.hosts, is_expected=is_expected)
-            if change == Admission():
+            change = plan_admission(listed, newcomer.address, asked.hosts, is_expected=is_expected)
+            if change == AdmissionStep():
                 if is_answered:
                     (own,) = (member for member, url in cluster.members.items() if url == newcomer.address)
                     self._start(newcomer, asked.disk.cluster_id, own, {})
                 return
             if not self.write(asked, self._voters(asked)):
                 return
-            if change.removes:
-                del cluster.members[change.removes]
+            if change.member_to_remove:
+                del cluster.members[change.member_to_remove]
             else:
                 asked.invited[newcomer.address] = newcomer.disk.ticket
                 cluster.members[f"m{next(self._numbers)}"] = newcomer.address
@@ -183,7 +189,7 @@ class FoundingWorld:
         cluster.writes = known + 1
         for each in voters:
             each.writes = cluster.writes
-            each.disk = replace(each.disk, standing=Standing.MEMBER)
+            each.disk = replace(each.disk, status=DataStatus.MEMBER)
         return True
 
     def publish(self, host: SimHost) -> None:
@@ -206,7 +212,7 @@ class FoundingWorld:
         alive = {disk.member_id for disk in others}
         tickets = {disk.ticket for disk in others if disk.ticket}
         late = {
-            f"{founding_token(disk.founders)}/{address}"
+            f"{build_founding_token(disk.founders)}/{address}"
             for disk in others
             for address, ticket in disk.founders.items()
             if ticket in tickets

@@ -4,32 +4,32 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.damage import Digest, Duty, duty
+from quaestor_actors.core.etcd.damage import DataDigest, DataVerdict, judge_data
 
-A: Digest = (1, 5)
-B: Digest = (2, 5)
-C: Digest = (1, 6)
+A: DataDigest = (1, 5)
+B: DataDigest = (2, 5)
+C: DataDigest = (1, 6)
 
 
 @pytest.mark.parametrize(
     ("own", "others", "expected"),
     [
-        (A, [A, A], Duty.GO_ON),
-        (A, [A, None], Duty.GO_ON),
-        (A, [A, B], Duty.WAIT),
-        (B, [A, A], Duty.BEGIN_ANEW),
-        (B, [A, None], Duty.WAIT),
-        (A, [B, C], Duty.WAIT),
-        (B, [C, C], Duty.WAIT),
-        (A, [B], Duty.WAIT),
-        (A, [None, None], Duty.WAIT),
-        (None, [A, A], Duty.WAIT),
-        (B, [A, A, B, A], Duty.BEGIN_ANEW),
-        (B, [A, A, B, None], Duty.WAIT),
-        (B, [A, A, None, None], Duty.WAIT),
+        (A, [A, A], DataVerdict.CONTINUE),
+        (A, [A, None], DataVerdict.CONTINUE),
+        (A, [A, B], DataVerdict.WAIT),
+        (B, [A, A], DataVerdict.DISCARD_DATA),
+        (B, [A, None], DataVerdict.WAIT),
+        (A, [B, C], DataVerdict.WAIT),
+        (B, [C, C], DataVerdict.WAIT),
+        (A, [B], DataVerdict.WAIT),
+        (A, [None, None], DataVerdict.WAIT),
+        (None, [A, A], DataVerdict.WAIT),
+        (B, [A, A, B, A], DataVerdict.DISCARD_DATA),
+        (B, [A, A, B, None], DataVerdict.WAIT),
+        (B, [A, A, None, None], DataVerdict.WAIT),
     ],
 )
 def test__a_host_gives_up_its_data_only_for_those_of_a_majority(
-    own: Digest | None, others: list[Digest | None], expected: Duty
+    own: DataDigest | None, others: list[DataDigest | None], expected: DataVerdict
 ) -> None:
-    assert duty(own, others) is expected
+    assert judge_data(own, others) is expected

@@ -2,35 +2,39 @@
 
 from __future__ import annotations
 
-from quaestor_actors.core.etcd.faults import UNATTENDED
 from quaestor_actors.core.etcd.flags import (
-    DERIVED,
-    chooses_own_start,
-    is_derived,
-    without_careful_arguments,
-    without_variables_of_others,
+    DERIVED_FLAGS,
+    drop_foreign_etcd_variables,
+    has_derived_arguments,
+    has_initial_state_override,
+    strip_workaround_arguments,
 )
+from quaestor_actors.core.etcd.known_bugs import UNATTENDED_ARGUMENTS
 
-OURS = tuple(f"--{flag}=x" for flag in DERIVED)
+OURS = tuple(f"--{flag}=x" for flag in DERIVED_FLAGS)
 ENVIRONMENT = {"ETCD_NAME": "other", "ETCD_WAL_DIR": "/other", "ETCDCTL_API": "3", "PATH": "/bin"}
 
 
 def test__derived_arguments__get_no_variable_of_another_etcd() -> None:
-    assert is_derived((*OURS, "--log-level", "warn"))
-    assert without_variables_of_others(OURS, ENVIRONMENT) == {"ETCDCTL_API": "3", "PATH": "/bin"}
+    assert has_derived_arguments((*OURS, "--log-level", "warn"))
+    assert drop_foreign_etcd_variables(OURS, ENVIRONMENT) == {"ETCDCTL_API": "3", "PATH": "/bin"}
 
 
 def test__own_arguments__get_the_variables_that_they_do_not_override() -> None:
     arguments = ("--name", "mine", "--data-dir=d")
-    assert not is_derived(arguments)
-    assert without_variables_of_others(arguments, ENVIRONMENT).keys() == {"ETCD_WAL_DIR", "ETCDCTL_API", "PATH"}
+    assert not has_derived_arguments(arguments)
+    assert drop_foreign_etcd_variables(arguments, ENVIRONMENT).keys() == {"ETCD_WAL_DIR", "ETCDCTL_API", "PATH"}
 
 
 def test__state_among_the_arguments_of_the_user__decides_the_start() -> None:
-    assert not chooses_own_start((*OURS, "--log-level", "warn"))
-    assert chooses_own_start((*OURS, "--initial-cluster-state", "existing"))
+    assert not has_initial_state_override((*OURS, "--log-level", "warn"))
+    assert has_initial_state_override((*OURS, "--initial-cluster-state", "existing"))
 
 
 def test__careful_arguments__are_removed_only_where_the_configuration_has_put_them() -> None:
-    assert without_careful_arguments((*OURS, *UNATTENDED, "--debug")) == (*OURS, "--debug")
-    assert without_careful_arguments((*OURS, "--debug", *UNATTENDED)) == (*OURS, "--debug", *UNATTENDED)
+    assert strip_workaround_arguments((*OURS, *UNATTENDED_ARGUMENTS, "--debug")) == (*OURS, "--debug")
+    assert strip_workaround_arguments((*OURS, "--debug", *UNATTENDED_ARGUMENTS)) == (
+        *OURS,
+        "--debug",
+        *UNATTENDED_ARGUMENTS,
+    )

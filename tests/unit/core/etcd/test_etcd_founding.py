@@ -8,41 +8,41 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.etcd.founding import (
+    DataStatus,
     DiskState,
     HostReport,
-    Silence,
-    Standing,
-    Step,
+    NoReport,
+    StartupAction,
+    build_founding_token,
+    decide_startup,
     explain_no_majority,
-    founding_token,
     from_document,
-    next_step,
     to_document,
 )
 from quaestor_actors.core.etcd.membership import (
-    Admission,
+    AdmissionStep,
     CannotJoinError,
     ListedMember,
-    admission,
-    better_leader,
-    initial_cluster,
-    is_next_to_secure,
-    is_unneeded,
+    find_better_leader,
+    format_initial_cluster,
+    is_next_to_enable_tls,
     needs_plain_port,
+    plan_admission,
+    should_remove_member,
 )
-from quaestor_actors.core.peers.hosts import etcd_host
+from quaestor_actors.core.peers.hosts import build_etcd_host
 
 HOSTS = frozenset({"a:1", "b:1", "c:1"})
 OTHERS = frozenset({"b:1", "d:1"})
 SILENT = "the first start needs all hosts at once, and b:1 and c:1 do not answer"
 OTHER_LIST = "b:1 names other hosts (b:1, d:1): name the same ones everywhere"
 FOUNDERS = {"a:1": "ta", "b:1": "tb", "c:1": "tc"}
-FOUNDED = DiskState(standing=Standing.FOUNDING, founders=FOUNDERS, member_id="1", cluster_id="9")
-SERVED = DiskState(standing=Standing.MEMBER, founders=FOUNDERS, member_id="1", cluster_id="9")
+FOUNDED = DiskState(status=DataStatus.FOUNDING, founders=FOUNDERS, member_id="1", cluster_id="9")
+SERVED = DiskState(status=DataStatus.MEMBER, founders=FOUNDERS, member_id="1", cluster_id="9")
 
 
 def empty(ticket: str) -> DiskState:
-    return DiskState(standing=Standing.EMPTY, ticket=ticket)
+    return DiskState(status=DataStatus.EMPTY, ticket=ticket)
 
 
 def says(disk: DiskState, *, hosts: frozenset[str] = HOSTS, members: str | None = None) -> HostReport:
@@ -51,89 +51,101 @@ def says(disk: DiskState, *, hosts: frozenset[str] = HOSTS, members: str | None 
 
 def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
     b, c = (says(replace(empty(ticket), founders=FOUNDERS)) for ticket in ("tb", "tc"))
-    assert next_step("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": says(empty("tc"))}).step is Step.AGREE
-    first = next_step("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": c})
-    last = next_step("c:1", empty("tc"), HOSTS, {"b:1": says(empty("tb")), "a:1": says(FOUNDED)})
-    assert (first.step, first.founders) == (last.step, last.founders) == (Step.FOUND, FOUNDERS)
-    assert founding_token(first.founders) != founding_token({**FOUNDERS, "c:1": "another disk"})
+    assert (
+        decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": says(empty("tc"))}).action
+        is StartupAction.RECORD_FOUNDERS
+    )
+    first = decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": c})
+    last = decide_startup("c:1", empty("tc"), HOSTS, {"b:1": says(empty("tb")), "a:1": says(FOUNDED)})
+    assert (first.action, first.founders) == (last.action, last.founders) == (StartupAction.FOUND, FOUNDERS)
+    assert build_founding_token(first.founders) != build_founding_token({**FOUNDERS, "c:1": "another disk"})
 
 
 @pytest.mark.parametrize(
     ("reports", "why"),
     [
-        ({"b:1": says(empty("tb")), "c:1": Silence.LOST}, "the first start needs all hosts at once, and c:1 does"),
-        ({"b:1": Silence.LOST, "c:1": Silence.LOST}, SILENT),
-        ({"b:1": Silence.FOREIGN, "c:1": Silence.LOST}, "b:1 has another cookie: all hosts need the same one"),
+        ({"b:1": says(empty("tb")), "c:1": NoReport.LOST}, "the first start needs all hosts at once, and c:1 does"),
+        ({"b:1": NoReport.LOST, "c:1": NoReport.LOST}, SILENT),
+        ({"b:1": NoReport.FOREIGN, "c:1": NoReport.LOST}, "b:1 has another cookie: all hosts need the same one"),
         # A host that is about to begin has no ticket yet.
-        ({"b:1": says(empty("")), "c:1": Silence.LOST}, SILENT),
-        ({"b:1": says(empty("tb"), hosts=OTHERS), "c:1": Silence.LOST}, OTHER_LIST),
-        ({"b:1": says(SERVED, hosts=OTHERS, members="123"), "c:1": Silence.LOST}, OTHER_LIST),
+        ({"b:1": says(empty("")), "c:1": NoReport.LOST}, SILENT),
+        ({"b:1": says(empty("tb"), hosts=OTHERS), "c:1": NoReport.LOST}, OTHER_LIST),
+        ({"b:1": says(SERVED, hosts=OTHERS, members="123"), "c:1": NoReport.LOST}, OTHER_LIST),
         ({"b:1": says(SERVED), "c:1": says(empty("tc"))}, "b:1 has the data"),
         ({"b:1": says(FOUNDED), "c:1": says(empty("tc"))}, "b:1 has begun without this host"),
     ],
 )  # fmt: skip
-def test__host_without_data__waits_and_says_why(reports: dict[str, HostReport | Silence], why: str) -> None:
-    found = next_step("a:1", empty("another disk"), HOSTS, reports)
-    assert found.step is Step.WAIT
-    assert found.why.startswith(why)
+def test__host_without_data__waits_and_says_why(reports: dict[str, HostReport | NoReport], why: str) -> None:
+    found = decide_startup("a:1", empty("another disk"), HOSTS, reports)
+    assert found.action is StartupAction.WAIT
+    assert found.wait_reason.startswith(why)
 
 
 def test__host_that_has_lost_its_data__asks_those_that_serve() -> None:
-    reports = {"b:1": says(SERVED, members="123"), "c:1": Silence.LOST}
-    found = next_step("a:1", empty("another disk"), HOSTS, reports)
-    assert (found.step, found.asks) == (Step.ASK, ("b:1",))
+    reports = {"b:1": says(SERVED, members="123"), "c:1": NoReport.LOST}
+    found = decide_startup("a:1", empty("another disk"), HOSTS, reports)
+    assert (found.action, found.hosts_to_ask) == (StartupAction.ASK_TO_JOIN, ("b:1",))
 
 
 def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
-    report = replace(says(SERVED, hosts=OTHERS, members="123"), knows_asker=True)
-    assert next_step("a:1", empty("another disk"), HOSTS, {"b:1": report, "c:1": Silence.LOST}).step is Step.ASK
+    report = replace(says(SERVED, hosts=OTHERS, members="123"), lists_requester=True)
+    assert (
+        decide_startup("a:1", empty("another disk"), HOSTS, {"b:1": report, "c:1": NoReport.LOST}).action
+        is StartupAction.ASK_TO_JOIN
+    )
 
 
 @pytest.mark.parametrize(
     ("b", "c", "why"),
     [
-        (says(SERVED), Silence.LOST, ""),
-        (Silence.LOST, Silence.LOST, "no majority: b:1 and c:1 do not answer, and 1 must come back"),
-        (says(empty("t")), Silence.LOST, "no majority: c:1 does not answer, and 1 must come back; b:1 has no data"),
-        (Silence.FOREIGN, Silence.LOST, "b:1 has another cookie: all hosts need the same one"),
+        (says(SERVED), NoReport.LOST, ""),
+        (NoReport.LOST, NoReport.LOST, "no majority: b:1 and c:1 do not answer, and 1 must come back"),
+        (says(empty("t")), NoReport.LOST, "no majority: c:1 does not answer, and 1 must come back; b:1 has no data"),
+        (NoReport.FOREIGN, NoReport.LOST, "b:1 has another cookie: all hosts need the same one"),
         (says(empty("t")), says(empty("u")), "no majority: b:1 and c:1 have no data; if that is for good, continue on one host only, with its data: touch /alone"),  # noqa: E501
     ],
 )  # fmt: skip
 def test__host_without_a_majority__says_what_it_sees(
-    b: HostReport | Silence, c: HostReport | Silence, why: str
+    b: HostReport | NoReport, c: HostReport | NoReport, why: str
 ) -> None:
-    assert explain_no_majority({"b:1": b, "c:1": c}, named=HOSTS, alone_file="/alone") == why
+    assert explain_no_majority({"b:1": b, "c:1": c}, configured_hosts=HOSTS, alone_file="/alone") == why
 
 
 def test__host_that_needs_a_removed_one__names_the_way_to_continue_alone() -> None:
-    assert explain_no_majority({"b:1": Silence.LOST}, named=["a:1"], alone_file="/alone").endswith("touch /alone")
+    assert explain_no_majority({"b:1": NoReport.LOST}, configured_hosts=["a:1"], alone_file="/alone").endswith(
+        "touch /alone"
+    )
 
 
 def test__host_with_data__goes_on_unless_it_was_removed() -> None:
-    for members, step in ((None, Step.GO_ON), ("123", Step.GO_ON), ("23", Step.MOVE_ASIDE)):
-        reports = {"b:1": says(replace(SERVED, member_id="2"), members=members), "c:1": Silence.LOST}
-        assert next_step("a:1", SERVED, HOSTS, reports).step is step
+    for members, step in (
+        (None, StartupAction.CONTINUE),
+        ("123", StartupAction.CONTINUE),
+        ("23", StartupAction.MOVE_ASIDE),
+    ):
+        reports = {"b:1": says(replace(SERVED, member_id="2"), members=members), "c:1": NoReport.LOST}
+        assert decide_startup("a:1", SERVED, HOSTS, reports).action is step
 
 
 def test__host_with_a_copy_of_another_one_s_data__moves_it_aside() -> None:
-    reports = {"b:1": says(SERVED, members="123"), "c:1": Silence.LOST}
-    assert next_step("a:1", SERVED, HOSTS, reports).step is Step.MOVE_ASIDE
+    reports = {"b:1": says(SERVED, members="123"), "c:1": NoReport.LOST}
+    assert decide_startup("a:1", SERVED, HOSTS, reports).action is StartupAction.MOVE_ASIDE
 
 
 def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -> None:
-    other = DiskState(standing=Standing.MEMBER, member_id="1", cluster_id="8", directory="/data")
-    found = next_step("a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": Silence.LOST})
-    assert found.step is Step.WAIT
-    assert "remove /data" in found.why
+    other = DiskState(status=DataStatus.MEMBER, member_id="1", cluster_id="8", directory="/data")
+    found = decide_startup("a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": NoReport.LOST})
+    assert found.action is StartupAction.WAIT
+    assert "remove /data" in found.wait_reason
 
 
 def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:
     reports = {"b:1": says(empty("another disk")), "c:1": says(empty("tc"))}
-    assert next_step("a:1", FOUNDED, HOSTS, reports).step is Step.GO_ON
-    reports["c:1"] = Silence.LOST
-    assert next_step("a:1", FOUNDED, HOSTS, reports).step is Step.GO_ON
+    assert decide_startup("a:1", FOUNDED, HOSTS, reports).action is StartupAction.CONTINUE
+    reports["c:1"] = NoReport.LOST
+    assert decide_startup("a:1", FOUNDED, HOSTS, reports).action is StartupAction.CONTINUE
     reports["c:1"] = says(empty("one more disk"))
-    assert next_step("a:1", FOUNDED, HOSTS, reports).step is Step.MOVE_ASIDE
+    assert decide_startup("a:1", FOUNDED, HOSTS, reports).action is StartupAction.MOVE_ASIDE
 
 
 def test__report__survives_its_way_as_json() -> None:
@@ -143,7 +155,7 @@ def test__report__survives_its_way_as_json() -> None:
 
 # Members of etcd
 
-URLS = {name: etcd_host(f"{name}:1").url for name in "abcd"}
+URLS = {name: build_etcd_host(f"{name}:1").url for name in "abcd"}
 
 
 def member(name: str, *, serves: bool = True) -> ListedMember:
@@ -155,28 +167,30 @@ def member(name: str, *, serves: bool = True) -> ListedMember:
 @pytest.mark.parametrize(
     ("members", "hosts", "is_expected", "change"),
     [
-        (["a", "b", "c"], "abc", False, Admission(removes="c0")),
-        (["a", "b"], "abc", False, Admission(adds=True)),
+        (["a", "b", "c"], "abc", False, AdmissionStep(member_to_remove="c0")),
+        (["a", "b"], "abc", False, AdmissionStep(should_add=True)),
         # Its place may be that of a host that has lost its data before it served.
-        (["a", "b", "-c"], "abc", False, Admission(removes="c0")),
-        (["a", "b", "-c"], "abc", True, Admission()),
+        (["a", "b", "-c"], "abc", False, AdmissionStep(member_to_remove="c0")),
+        (["a", "b", "-c"], "abc", True, AdmissionStep()),
         # Another machine takes the place of b.
-        (["a", "b", "d"], "acd", False, Admission(removes="b0")),
-        (["a", "b"], "abcd", False, Admission(adds=True)),
+        (["a", "b", "d"], "acd", False, AdmissionStep(member_to_remove="b0")),
+        (["a", "b"], "abcd", False, AdmissionStep(should_add=True)),
     ],
 )
 def test__host_without_data__gets_in_by_one_change_after_the_other(
-    members: list[str], hosts: str, is_expected: bool, change: Admission  # noqa: FBT001 - by name
+    members: list[str], hosts: str, is_expected: bool, change: AdmissionStep  # noqa: FBT001 - by name
 ) -> None:  # fmt: skip
     listed = [member(each[-1], serves=len(each) == 1) for each in members]
     urls = frozenset(URLS[each] for each in hosts)
-    assert admission(listed, URLS["c"], urls, is_expected=is_expected) == change
+    assert plan_admission(listed, URLS["c"], urls, is_expected=is_expected) == change
 
 
 def test__member_that_serves__is_not_replaced_for_a_host_with_an_old_list() -> None:
     listed, urls = [member(each) for each in "abd"], [URLS[each] for each in "abc"]
-    assert admission(listed, URLS["c"], urls, is_expected=False) == Admission(removes="d0")
-    assert admission(listed, URLS["c"], urls, is_expected=False, serving=["d0"]) == Admission(adds=True)
+    assert plan_admission(listed, URLS["c"], urls, is_expected=False) == AdmissionStep(member_to_remove="d0")
+    assert plan_admission(listed, URLS["c"], urls, is_expected=False, serving_ids=["d0"]) == AdmissionStep(
+        should_add=True
+    )
 
 
 def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates() -> None:
@@ -187,39 +201,39 @@ def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates()
     assert needs_plain_port(a, [a, b, c], URLS["a"])
     assert not needs_plain_port(a, [a], URLS["a"])
     assert not needs_plain_port(known("a", "https"), [a, b, c], URLS["a"])
-    assert not is_next_to_secure(a, [a, b, known("c", "http", "http")], serving=[])
-    assert is_next_to_secure(a, [a, b, c], serving=[])
-    assert not is_next_to_secure(b, [a, b, c], serving=["a0"])
-    assert not is_next_to_secure(b, [known("a", "https"), b, c], serving=[])
-    assert is_next_to_secure(b, [known("a", "https"), b, c], serving=["a0"])
+    assert not is_next_to_enable_tls(a, [a, b, known("c", "http", "http")], serving_ids=[])
+    assert is_next_to_enable_tls(a, [a, b, c], serving_ids=[])
+    assert not is_next_to_enable_tls(b, [a, b, c], serving_ids=["a0"])
+    assert not is_next_to_enable_tls(b, [known("a", "https"), b, c], serving_ids=[])
+    assert is_next_to_enable_tls(b, [known("a", "https"), b, c], serving_ids=["a0"])
 
 
 def test__host_that_nobody_names__does_not_get_in() -> None:
     with pytest.raises(CannotJoinError, match="name the same hosts everywhere"):
-        admission([member("a")], URLS["d"], frozenset({URLS["a"], URLS["b"]}), is_expected=False)
+        plan_admission([member("a")], URLS["d"], frozenset({URLS["a"], URLS["b"]}), is_expected=False)
 
 
 def test__new_member__names_all_with_itself() -> None:
-    found = initial_cluster([member("a"), member("b", serves=False)], URLS["b"], "new")
+    found = format_initial_cluster([member("a"), member("b", serves=False)], URLS["b"], "new")
     assert found == f"a0={URLS['a']},new={URLS['b']}"
 
 
 def test__leader_of_etcd__moves_to_the_host_with_the_fewest_leaders() -> None:
     members = [member(name) for name in "abc"]
     leaders = [(URLS["a"], True), (URLS["b"], True), (URLS["c"], False)]
-    assert better_leader(members, URLS["a"], leaders) == "c0"
-    assert not better_leader(members, URLS["c"], leaders)
+    assert find_better_leader(members, URLS["a"], leaders) == "c0"
+    assert not find_better_leader(members, URLS["c"], leaders)
     # A host without members may be lost.
-    assert not better_leader(members, URLS["a"], leaders[:2])
+    assert not find_better_leader(members, URLS["a"], leaders[:2])
 
 
 def test__member_whose_host_nobody_names__is_removed_when_all_others_agree() -> None:
     gone = member("d")
     serves = says(SERVED, members="12")
-    reports = {"b:1": serves, "c:1": serves, gone.name: Silence.LOST}
-    assert is_unneeded(gone, HOSTS, reports)
-    assert is_unneeded(gone, HOSTS, {**reports, gone.name: serves})
-    assert not is_unneeded(gone, HOSTS, {**reports, "c:1": Silence.LOST})
-    assert not is_unneeded(gone, HOSTS, {**reports, "c:1": says(SERVED)})
+    reports = {"b:1": serves, "c:1": serves, gone.name: NoReport.LOST}
+    assert should_remove_member(gone, HOSTS, reports)
+    assert should_remove_member(gone, HOSTS, {**reports, gone.name: serves})
+    assert not should_remove_member(gone, HOSTS, {**reports, "c:1": NoReport.LOST})
+    assert not should_remove_member(gone, HOSTS, {**reports, "c:1": says(SERVED)})
     # Its services still name it.
-    assert not is_unneeded(gone, HOSTS, {**reports, gone.name: says(SERVED, hosts=OTHERS, members="12")})
+    assert not should_remove_member(gone, HOSTS, {**reports, gone.name: says(SERVED, hosts=OTHERS, members="12")})

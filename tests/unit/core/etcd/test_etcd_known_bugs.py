@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd import faults
+from quaestor_actors.core.etcd import known_bugs
 
 
 @pytest.mark.parametrize(
@@ -21,7 +21,7 @@ from quaestor_actors.core.etcd import faults
     ],
 )
 def test__a_version__has_the_faults_of_its_line(version: str, answers_early: bool, forgets: bool) -> None:  # noqa: FBT001 - of the table
-    numbers = faults.numbers(version)
-    assert faults.has(faults.ANSWERS_EARLY, numbers) is answers_early
-    assert faults.has(faults.FORGETS, numbers) is forgets
-    assert bool(faults.careful_arguments(numbers, is_attended=True)) is forgets
+    numbers = known_bugs.parse_version(version)
+    assert known_bugs.has_bug(known_bugs.EARLY_ACK_BUG, numbers) is answers_early
+    assert known_bugs.has_bug(known_bugs.LOST_WRITE_BUG, numbers) is forgets
+    assert bool(known_bugs.list_workaround_arguments(numbers, is_attended=True)) is forgets

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.last_run import CRASHES, parse_last_run
+from quaestor_actors.core.etcd.last_run import CRASHES_MEANING_DAMAGE, parse_last_run
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,10 @@ def test__output__shows_a_crash_and_damage(output, expected):
 
 def test__crash_without_a_cause__is_damage_only_if_it_repeats():
     last = parse_last_run("fatal error: fault")
-    assert [last.is_damaged(crashes) for crashes in (CRASHES - 1, CRASHES)] == [False, True]
+    assert [last.is_damaged(crashes) for crashes in (CRASHES_MEANING_DAMAGE - 1, CRASHES_MEANING_DAMAGE)] == [
+        False,
+        True,
+    ]
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,14 @@ from itertools import pairwise
 import pytest
 
 from quaestor_actors.core.etcd import upkeep
-from quaestor_actors.core.etcd.upkeep import Chores, EtcdStatus, Upkeep, UpkeepRules, decide, needs_defragmentation
+from quaestor_actors.core.etcd.upkeep import (
+    EtcdStatus,
+    UpkeepActions,
+    UpkeepRules,
+    UpkeepState,
+    decide_upkeep,
+    needs_defragmentation,
+)
 
 MB = 1_000_000
 RULES = UpkeepRules()
@@ -22,8 +29,8 @@ class Leader:
     def __init__(self, rules: UpkeepRules = RULES, *, values_bytes: int = 0) -> None:
         self.rules, self.values_bytes = rules, values_bytes
         self.status = replace(EMPTY, size_bytes=values_bytes, used_bytes=values_bytes)
-        self.state = Upkeep(last=self.status, round_at=upkeep.ROUND_S)
-        self.done: list[Chores] = []
+        self.state = UpkeepState(last_status=self.status, next_defragment_at=upkeep.DEFRAGMENT_INTERVAL_S)
+        self.done: list[UpkeepActions] = []
 
     def write(self, changes: int, each_bytes: int) -> None:
         before = self.status
@@ -36,12 +43,12 @@ class Leader:
             size_bytes=max(used, before.size_bytes),
         )
 
-    def check(self, now: float = 0.0) -> Chores:
-        self.state, chores = decide(self.state, self.status, now, self.rules)
+    def check(self, now: float = 0.0) -> UpkeepActions:
+        self.state, chores = decide_upkeep(self.state, self.status, now, self.rules)
         if self.status.revision in chores.compactions:
             self.status = replace(self.status, used_bytes=self.values_bytes)
-        if chores.flushes_log:
-            self.status = replace(self.status, log_index=self.status.log_index + upkeep.MEMORY_ENTRIES)
+        if chores.should_flush_log:
+            self.status = replace(self.status, log_index=self.status.log_index + upkeep.IN_MEMORY_LOG_ENTRIES)
         self.done.append(chores)
         return chores
 
@@ -55,10 +62,10 @@ def test__large_key_that_is_rewritten__leaves_the_file_small_and_is_pushed_out_o
     for _ in range(2000):
         leader.write(10, 200_000)
         leader.check()
-    assert leader.status.size_bytes < values_bytes + 1.2 * upkeep.HISTORY_BYTES
-    flushes = sum(each.flushes_log for each in leader.done)
-    assert flushes == pytest.approx(4000 * MB / upkeep.MEMORY_BYTES, rel=0.2)
-    assert not any(each.defragments for each in leader.done)
+    assert leader.status.size_bytes < values_bytes + 1.2 * upkeep.MAX_HISTORY_BYTES
+    flushes = sum(each.should_flush_log for each in leader.done)
+    assert flushes == pytest.approx(4000 * MB / upkeep.LOG_FLUSH_THRESHOLD_BYTES, rel=0.2)
+    assert not any(each.should_defragment for each in leader.done)
 
 
 def test__many_small_changes__need_no_empty_entries() -> None:
@@ -67,7 +74,7 @@ def test__many_small_changes__need_no_empty_entries() -> None:
         leader.write(1000, 1000)
         leader.check()
     assert any(each.compactions for each in leader.done)
-    assert not any(each.flushes_log for each in leader.done)
+    assert not any(each.should_flush_log for each in leader.done)
 
 
 def test__large_values__leave_room_for_a_history() -> None:
@@ -92,26 +99,29 @@ def test__attended_etcd__is_saved_after_each_change_and_keeps_the_last_ones() ->
     assert leader.check().compactions == ()
     leader.write(8, 1)
     assert leader.check().compactions == (1,)
-    leader.write(upkeep.KEPT + 4991, 1)
+    leader.write(upkeep.MAX_HISTORY_REVISIONS + 4991, 1)
     steps = (1, *leader.check().compactions)
     assert steps[-1] == 5_000
-    assert all(0 < after - before <= upkeep.STEP for before, after in pairwise(steps))
+    assert all(0 < after - before <= upkeep.COMPACTION_BATCH for before, after in pairwise(steps))
 
 
 def test__growth__shortens_the_pause_while_it_lasts() -> None:
     leader = Leader()
     leader.write(10, MB)
-    assert [leader.check().pause_s for _ in range(2)] == [upkeep.BUSY_PAUSE_S, upkeep.PAUSE_S]
+    assert [leader.check().next_check_delay_s for _ in range(2)] == [
+        upkeep.BUSY_CHECK_INTERVAL_S,
+        upkeep.CHECK_INTERVAL_S,
+    ]
 
 
 def test__full_database__is_compacted_then_defragmented_and_not_for_ever() -> None:
     leader = Leader(values_bytes=upkeep.DEFAULT_QUOTA_BYTES)
     leader.status = replace(leader.status, is_full=True)
     assert leader.check().compactions
-    assert [leader.check().defragments for _ in range(4)] == [True, True, False, False]
-    assert leader.check(now=upkeep.ROUND_S).defragments
+    assert [leader.check().should_defragment for _ in range(4)] == [True, True, False, False]
+    assert leader.check(now=upkeep.DEFRAGMENT_INTERVAL_S).should_defragment
     leader.write(1, 0)
-    assert [leader.check().defragments for _ in range(2)] == [False, True]
+    assert [leader.check().should_defragment for _ in range(2)] == [False, True]
 
 
 @pytest.mark.parametrize(

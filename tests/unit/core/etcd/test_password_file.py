@@ -6,7 +6,7 @@ import codecs
 
 import pytest
 
-from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
+from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
 
 
 @pytest.mark.parametrize(
@@ -22,9 +22,9 @@ from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
     ids=["bare", "Windows", "Notepad", "UTF-16", "UTF-16 of others", "cut"],
 )
 def test__first_line__is_the_password(content: bytes) -> None:
-    assert password_in(content) == "pässword"
+    assert parse_password(content) == "pässword"
 
 
 def test__binary_file__is_an_error() -> None:
     with pytest.raises(UnicodeDecodeError):
-        password_in(b"\xff\x00\xfe")
+        parse_password(b"\xff\x00\xfe")

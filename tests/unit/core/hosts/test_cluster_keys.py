@@ -12,35 +12,35 @@ from quaestor_actors.core.spec import Slot
 
 names = st.text(min_size=1, max_size=8) | st.text("/%2F5ab", min_size=1, max_size=6)
 slots = st.builds(Slot, names, st.integers(1, 999_999_999))
-READERS = (cluster_keys.host_of, cluster_keys.slot_of, cluster_keys.claimed_by)
+READERS = (cluster_keys.parse_host_key, cluster_keys.parse_slot_key, cluster_keys.parse_claim_key)
 
 
 def test__keys__are_as_documented() -> None:
     slot = Slot("Worker", 2)
-    assert cluster_keys.host_key("demo", "a1") == "quaestor/clusters/demo/hosts/a1"
-    assert cluster_keys.coordinator_key("demo") == "quaestor/clusters/demo/coordinator"
-    assert cluster_keys.slot_key("demo", slot) == "quaestor/clusters/demo/slots/Worker/2"
-    assert cluster_keys.claim_key("demo", slot) == "quaestor/clusters/demo/claims/Worker/2"
+    assert cluster_keys.build_host_key("demo", "a1") == "quaestor/clusters/demo/hosts/a1"
+    assert cluster_keys.build_coordinator_key("demo") == "quaestor/clusters/demo/coordinator"
+    assert cluster_keys.build_slot_key("demo", slot) == "quaestor/clusters/demo/slots/Worker/2"
+    assert cluster_keys.build_claim_key("demo", slot) == "quaestor/clusters/demo/claims/Worker/2"
 
 
 def test__slash_in_a_name__breaks_no_key() -> None:
-    key = cluster_keys.claim_key("x/y", Slot("a/b", 1))
+    key = cluster_keys.build_claim_key("x/y", Slot("a/b", 1))
     assert key == "quaestor/clusters/x%2Fy/claims/a%2Fb/1"
-    assert cluster_keys.claimed_by("x/y", key) == Slot("a/b", 1)
+    assert cluster_keys.parse_claim_key("x/y", key) == Slot("a/b", 1)
 
 
 @settings(max_examples=examples(40))
 @given(names, names, slots)
 def test__any_names__are_read_back_from_their_keys(cluster: str, host: str, slot: Slot) -> None:
     found = {
-        cluster_keys.host_key(cluster, host): (host, None, None),
-        cluster_keys.slot_key(cluster, slot): (None, slot, None),
-        cluster_keys.claim_key(cluster, slot): (None, None, slot),
-        cluster_keys.coordinator_key(cluster): (None, None, None),
+        cluster_keys.build_host_key(cluster, host): (host, None, None),
+        cluster_keys.build_slot_key(cluster, slot): (None, slot, None),
+        cluster_keys.build_claim_key(cluster, slot): (None, None, slot),
+        cluster_keys.build_coordinator_key(cluster): (None, None, None),
     }
     assert len(found) == 4
     for key, expected in found.items():
-        assert key.startswith(cluster_keys.prefix_of(cluster))
+        assert key.startswith(cluster_keys.build_cluster_prefix(cluster))
         assert tuple(read(cluster, key) for read in READERS) == expected
 
 
@@ -49,11 +49,11 @@ def test__any_names__are_read_back_from_their_keys(cluster: str, host: str, slot
 def test__key_of_another_cluster__is_ignored(cluster: str, other: str, host: str, slot: Slot) -> None:
     if cluster != other:
         for key in (
-            cluster_keys.host_key(other, host),
-            cluster_keys.slot_key(other, slot),
-            cluster_keys.claim_key(other, slot),
+            cluster_keys.build_host_key(other, host),
+            cluster_keys.build_slot_key(other, slot),
+            cluster_keys.build_claim_key(other, slot),
         ):
-            assert not key.startswith(cluster_keys.prefix_of(cluster))
+            assert not key.startswith(cluster_keys.build_cluster_prefix(cluster))
             assert [read(cluster, key) for read in READERS] == [None, None, None]
 
 
@@ -86,17 +86,17 @@ def test__key_of_another_cluster__is_ignored(cluster: str, other: str, host: str
     ],
 )
 def test__garbage__is_ignored(rest: str) -> None:
-    key = cluster_keys.prefix_of("demo") + rest
+    key = cluster_keys.build_cluster_prefix("demo") + rest
     assert [read("demo", key) for read in READERS] == [None, None, None]
 
 
 @settings(max_examples=examples(40))
 @given(st.text("hostsclaim/%2F5a10", max_size=20))
 def test__text_with_a_meaning__is_the_key_with_that_meaning(rest: str) -> None:
-    key = cluster_keys.prefix_of("demo") + rest
-    if (host := cluster_keys.host_of("demo", key)) is not None:
-        assert key == cluster_keys.host_key("demo", host)
-    if (slot := cluster_keys.slot_of("demo", key)) is not None:
-        assert key == cluster_keys.slot_key("demo", slot)
-    if (slot := cluster_keys.claimed_by("demo", key)) is not None:
-        assert key == cluster_keys.claim_key("demo", slot)
+    key = cluster_keys.build_cluster_prefix("demo") + rest
+    if (host := cluster_keys.parse_host_key("demo", key)) is not None:
+        assert key == cluster_keys.build_host_key("demo", host)
+    if (slot := cluster_keys.parse_slot_key("demo", key)) is not None:
+        assert key == cluster_keys.build_slot_key("demo", slot)
+    if (slot := cluster_keys.parse_claim_key("demo", key)) is not None:
+        assert key == cluster_keys.build_claim_key("demo", slot)

@@ -8,7 +8,7 @@ from unit.core.coordination_world import agreed
 from quaestor_actors.core.follower import FIRST_RETRY_S, REFUSED_RETRY_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillSlots
-from quaestor_actors.core.hosts.grants import Grant, RunningChanged, Term
+from quaestor_actors.core.hosts.grants import Grant, LeaseTerm, RunningSlotsChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
@@ -17,44 +17,46 @@ from quaestor_actors.core.store_requests import (
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysListed,
     LeaseFailed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
+    ListAllKeys,
     StoreChanged,
-    Watched,
     WatchKeys,
 )
 
-RULES = CoordinationRules(cluster="demo", host="a1", hosts=("a1", "a2"), floating=(Floating(agent="Worker", count=1),))
+RULES = CoordinationRules(
+    cluster="demo", host="a1", hosts=("a1", "a2"), floating_agents=(Floating(agent="Worker", count=1),)
+)
 SLOT = Slot("Worker", 1)
 LEASE, OTHER = 7, 8
 START = 1000.0
 HELD = LeaseHeld(lease=LEASE, ttl_s=RULES.ttl_s)
 FAILED = LeaseFailed(reason="no answer")
-TERM = Term(lease=LEASE, ends_at=START + 5)
+TERM = LeaseTerm(lease=LEASE, ends_at=START + 5)
 
 
 def entry(key: str, value: str, revision: int, lease: int = NO_LEASE) -> KeyValue:
     return KeyValue(key=key, value=value, create_revision=revision, mod_revision=revision, lease=lease)
 
 
-HOST = entry(cluster_keys.host_key("demo", "a1"), "a1", 2, LEASE)
-COORDINATOR = entry(cluster_keys.coordinator_key("demo"), "a2", 3, OTHER)
-PLACE = entry(cluster_keys.slot_key("demo", SLOT), "a1", 4)
-ELSEWHERE = entry(cluster_keys.slot_key("demo", SLOT), "a2", 6)
-CLAIM = entry(cluster_keys.claim_key("demo", SLOT), "a1", 5, LEASE)
+HOST = entry(cluster_keys.build_host_key("demo", "a1"), "a1", 2, LEASE)
+COORDINATOR = entry(cluster_keys.build_coordinator_key("demo"), "a2", 3, OTHER)
+PLACE = entry(cluster_keys.build_slot_key("demo", SLOT), "a1", 4)
+ELSEWHERE = entry(cluster_keys.build_slot_key("demo", SLOT), "a2", 6)
+CLAIM = entry(cluster_keys.build_claim_key("demo", SLOT), "a1", 5, LEASE)
 ALL = (HOST, COORDINATOR, PLACE, CLAIM)
 
 
 class Host:
     """The state machine with a clock."""
 
-    def __init__(self, *, term: Term | None = None, granted: dict[Slot, int] | None = None) -> None:
+    def __init__(self, *, term: LeaseTerm | None = None, granted: dict[Slot, int] | None = None) -> None:
         self.now = START
-        self.state = coordination.create(now=START, term=term, granted=granted)
+        self.state = coordination.create_state(now=START, term=term, granted_tokens=granted)
 
     def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
         self.now += after_s
@@ -66,16 +68,20 @@ class Host:
 
     def read(self, *entries: KeyValue, revision: int = 9) -> list[Effect]:
         listing = Listing(revision=revision, entries=(agreed(RULES), *entries))
-        return self.on(Listed(number=self.state.follower.number, listing=listing))
+        return self.on(KeysListed(number=self.state.follower.request_number, listing=listing))
 
     def hear(self, *events: KeyValue | Deleted, revision: int = 10) -> list[Effect]:
-        return self.on(Watched(number=self.state.follower.number, batch=WatchBatch(revision=revision, events=events)))
+        return self.on(
+            KeyChangesReceived(
+                number=self.state.follower.request_number, batch=WatchBatch(revision=revision, events=events)
+            )
+        )
 
     def deadline(self) -> float | None:
-        return coordination.next_deadline(self.state, self.now, RULES)
+        return coordination.find_next_deadline(self.state, self.now, RULES)
 
     def is_entitled(self) -> bool:
-        return coordination.is_entitled(self.state, self.now, RULES)
+        return coordination.may_run_claimed_members(self.state, self.now, RULES)
 
 
 @pytest.fixture
@@ -91,14 +97,14 @@ def running() -> Host:
     host.on(HELD)
     host.read(*ALL)
     host.hear(revision=9)
-    host.on(RunningChanged(running=frozenset({SLOT}), grant=host.state.grant))
+    host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=host.state.grant_number))
     return host
 
 
 def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Host) -> None:
-    (grant,) = running.hear(entry(cluster_keys.offset_key("demo"), "1000", 10))
+    (grant,) = running.hear(entry(cluster_keys.build_offset_key("demo"), "1000", 10))
     assert isinstance(grant, Grant)
-    assert grant.slots == {SLOT: 1000 + CLAIM.create_revision}
+    assert grant.tokens_by_slot == {SLOT: 1000 + CLAIM.create_revision}
 
 
 # The lease
@@ -107,14 +113,14 @@ def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Hos
 def test__at_the_start__nothing_may_run_and_a_lease_and_the_keys_are_requested(host: Host) -> None:
     granted, *rest = host.wait(0)
     assert isinstance(granted, Grant)
-    assert granted.slots == {}
-    assert rest == [GrantLease(ttl_s=10.0), ListAll(number=1)]
+    assert granted.tokens_by_slot == {}
+    assert rest == [GrantLease(ttl_s=10.0), ListAllKeys(number=1)]
 
 
 def test__lease__is_kept_alive_every_refresh(running: Host) -> None:
     assert running.deadline() == START + RULES.refresh_s
     for _ in range(3):
-        assert running.wait(RULES.refresh_s) == [KeepAlive(lease=LEASE)]
+        assert running.wait(RULES.refresh_s) == [KeepLeaseAlive(lease=LEASE)]
         assert running.on(HELD) == []
 
 
@@ -122,16 +128,16 @@ def test__failure_to_keep_the_lease_alive__is_followed_by_another_try_soon(runni
     running.wait(RULES.refresh_s)
     assert running.on(FAILED) == []
     assert running.deadline() == running.now + FIRST_RETRY_S
-    assert running.wait(FIRST_RETRY_S) == [KeepAlive(lease=LEASE)]
-    assert running.state.trouble == "no answer"
+    assert running.wait(FIRST_RETRY_S) == [KeepLeaseAlive(lease=LEASE)]
+    assert running.state.store_error == "no answer"
     running.on(HELD)
-    assert running.state.trouble is None
+    assert running.state.store_error is None
 
 
 def test__lease__counts_from_before_the_request(host: Host) -> None:
     host.wait(0)
     host.on(HELD, after_s=1.5)
-    assert host.state.term == Term(lease=LEASE, ends_at=START + RULES.ttl_s)
+    assert host.state.term == LeaseTerm(lease=LEASE, ends_at=START + RULES.ttl_s)
 
 
 @pytest.mark.parametrize(("ttl_s", "counted_s"), [(30.0, 10.0), (4.0, 4.0)])
@@ -140,7 +146,7 @@ def test__lease_of_another_configuration__counts_for_the_shorter_time(
 ) -> None:
     host.wait(0)
     host.on(LeaseHeld(lease=LEASE, ttl_s=ttl_s))
-    assert host.state.term == Term(lease=LEASE, ends_at=START + counted_s)
+    assert host.state.term == LeaseTerm(lease=LEASE, ends_at=START + counted_s)
 
 
 @pytest.mark.parametrize(("ttl_s", "margin_s"), [(2.0, 0.5), (5.0, 0.5), (10.0, 1.0), (60.0, 6.0)])
@@ -158,7 +164,7 @@ def test__host_without_answers__kills_its_floating_members_the_margin_before_its
     assert not running.is_entitled()
     # The grant comes first, so that no agent restarts the killed member.
     assert isinstance(grant, Grant)
-    assert grant.slots == {}
+    assert grant.tokens_by_slot == {}
     assert isinstance(kill, KillSlots)
     assert kill.slots == {SLOT}
 
@@ -173,8 +179,10 @@ def test__stopping_member__is_killed_too_when_the_lease_ends(running: Host) -> N
 
 def test__member_that_restarts_before_its_agent_knows_of_the_kill__is_killed_again(running: Host) -> None:
     running.wait(RULES.ttl_s)
-    running.on(RunningChanged(running=frozenset(), grant=running.state.grant - 1))
-    effects = running.on(RunningChanged(running=frozenset({SLOT}), grant=running.state.grant - 1))
+    running.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=running.state.grant_number - 1))
+    effects = running.on(
+        RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=running.state.grant_number - 1)
+    )
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
 
 
@@ -182,17 +190,17 @@ def test__host_whose_lease_is_kept_alive_after_all__may_run_its_members_again_if
     running: Host,
 ) -> None:
     running.wait(RULES.ttl_s)
-    before = running.state.grant
+    before = running.state.grant_number
     running.on(FAILED)
     assert running.wait(FIRST_RETRY_S) == [
         KillSlots(
             slots=frozenset({SLOT}), reason="the host's lease could not be kept alive, so another host may run it"
         ),
-        KeepAlive(lease=LEASE),
+        KeepLeaseAlive(lease=LEASE),
     ]
-    running.on(RunningChanged(running=frozenset(), grant=before))
-    assert running.on(HELD) == [ListAll(number=running.state.follower.number)]
-    assert running.read(*ALL)[0] == Grant(number=before + 1, slots={SLOT: CLAIM.create_revision})
+    running.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=before))
+    assert running.on(HELD) == [ListAllKeys(number=running.state.follower.request_number)]
+    assert running.read(*ALL)[0] == Grant(number=before + 1, tokens_by_slot={SLOT: CLAIM.create_revision})
 
 
 def test__host_whose_lease_ended_as_it_was_kept_alive__may_run_nothing(running: Host) -> None:
@@ -201,7 +209,7 @@ def test__host_whose_lease_ended_as_it_was_kept_alive__may_run_nothing(running: 
     grant, kill, *_ = running.on(HELD, after_s=RULES.ttl_s - RULES.margin_s - RULES.refresh_s)
     assert isinstance(grant, Grant)
     assert isinstance(kill, KillSlots)
-    assert (grant.slots, kill.slots) == ({}, {SLOT})
+    assert (grant.tokens_by_slot, kill.slots) == ({}, {SLOT})
     assert running.is_entitled()
     assert not any(isinstance(effect, Grant) for effect in running.read(COORDINATOR))
 
@@ -218,7 +226,7 @@ def test__ended_lease__members_are_killed_and_a_new_lease_and_all_keys_are_reque
     grant, kill, *rest = running.on(LeaseGone(lease=LEASE))
     assert isinstance(grant, Grant)
     assert isinstance(kill, KillSlots)
-    assert rest == [GrantLease(ttl_s=10.0), ListAll(number=running.state.follower.number)]
+    assert rest == [GrantLease(ttl_s=10.0), ListAllKeys(number=running.state.follower.request_number)]
 
 
 # Successors of a dead actor
@@ -229,23 +237,23 @@ def test__successor__keeps_the_lease_and_its_members() -> None:
     assert host.is_entitled()
     grant, *rest = host.wait(0)
     assert isinstance(grant, Grant)
-    assert grant.slots == {SLOT: CLAIM.create_revision}
-    assert rest == [KeepAlive(lease=LEASE), ListAll(number=1)]
-    assert host.on(RunningChanged(running=frozenset({SLOT}), grant=grant.number)) == []
+    assert grant.tokens_by_slot == {SLOT: CLAIM.create_revision}
+    assert rest == [KeepLeaseAlive(lease=LEASE), ListAllKeys(number=1)]
+    assert host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=grant.number)) == []
     assert host.read(*ALL) == [WatchKeys(number=2, from_revision=10)]
 
 
 def test__successor_after_the_end_of_the_lease__kills_what_was_granted() -> None:
-    host = Host(term=Term(lease=LEASE, ends_at=START - 1), granted={SLOT: 5})
+    host = Host(term=LeaseTerm(lease=LEASE, ends_at=START - 1), granted={SLOT: 5})
     effects = host.wait(0)
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
-    assert KeepAlive(lease=LEASE) in effects
+    assert KeepLeaseAlive(lease=LEASE) in effects
 
 
 def test__successor_without_a_term__kills_all_reported_members() -> None:
     host = Host()
     host.wait(0)
-    effects = host.on(RunningChanged(running=frozenset({SLOT}), grant=0))
+    effects = host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=0))
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
 
 
@@ -254,24 +262,24 @@ def test__successor_without_a_term__kills_members_of_its_predecessors_lease() ->
     host.wait(0)
     host.on(LeaseHeld(lease=OTHER, ttl_s=10.0))
     host.read(*ALL)
-    effects = host.on(RunningChanged(running=frozenset({SLOT}), grant=0))
+    effects = host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=0))
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
 
 
 def test__grants__have_greater_numbers_than_all_of_a_predecessor(running: Host) -> None:
     host = Host(term=TERM)
     host.now += 0.1
-    successor = coordination.create(now=host.now, term=TERM)
-    assert successor.grant > running.state.grant
+    successor = coordination.create_state(now=host.now, term=TERM)
+    assert successor.grant_number > running.state.grant_number
 
 
 def test__applied_grant_of_a_predecessor__does_not_count_for_the_successor(running: Host) -> None:
-    applied = running.state.grant
+    applied = running.state.grant_number
     host = Host(term=TERM, granted={})
     host.now = START + 1.0
-    host.state = coordination.create(now=host.now, term=TERM)
+    host.state = coordination.create_state(now=host.now, term=TERM)
     host.wait(0)
-    host.on(RunningChanged(running=frozenset(), grant=applied))
+    host.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=applied))
     effects = [*host.read(HOST, COORDINATOR, ELSEWHERE, CLAIM), *host.hear(revision=9)]
     assert not any(isinstance(effect, ChangeStore) for effect in effects)
 
@@ -280,7 +288,7 @@ def test__successor_without_a_term__kills_reported_members_without_waiting_for_a
     host = Host()
     host.wait(0)
     host.on(LeaseHeld(lease=OTHER, ttl_s=10.0))
-    effects = host.on(RunningChanged(running=frozenset({SLOT}), grant=0))
+    effects = host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=0))
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
 
 
@@ -289,15 +297,17 @@ def test__member_that_restarts_after_the_lease_was_lost__is_killed_before_anythi
 ) -> None:
     running.wait(RULES.refresh_s)
     running.on(LeaseGone(lease=LEASE))
-    running.on(RunningChanged(running=frozenset(), grant=running.state.grant - 1))
+    running.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=running.state.grant_number - 1))
     running.on(LeaseHeld(lease=OTHER, ttl_s=10.0))
-    effects = running.on(RunningChanged(running=frozenset({SLOT}), grant=running.state.grant - 1))
+    effects = running.on(
+        RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=running.state.grant_number - 1)
+    )
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
 
 
 def test__member_that_is_stopping_when_the_watch_breaks__may_finish(running: Host) -> None:
     running.hear(ELSEWHERE)
-    assert running.on(FollowingFailed(number=running.state.follower.number, reason="broken")) == []
+    assert running.on(FollowingFailed(number=running.state.follower.request_number, reason="broken")) == []
 
 
 # Following the store
@@ -307,18 +317,18 @@ def test__keys__are_listed_and_then_watched_from_the_next_revision(host: Host) -
     host.wait(0)
     assert host.read(HOST, revision=20) == [WatchKeys(number=2, from_revision=21)]
     host.hear(COORDINATOR, revision=21)
-    assert coordination.coordinator_of(host.state, RULES) == "a2"
+    assert coordination.find_coordinator(host.state, RULES) == "a2"
     host.hear(Deleted(key=COORDINATOR.key, mod_revision=22), revision=22)
-    assert coordination.coordinator_of(host.state, RULES) is None
+    assert coordination.find_coordinator(host.state, RULES) is None
 
 
 def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
     before = running.state
-    old = running.state.follower.number - 1
+    old = running.state.follower.request_number - 1
     gone = Deleted(key=CLAIM.key, mod_revision=10)
     for event in (
-        Listed(number=old, listing=Listing(revision=10, entries=())),
-        Watched(number=old, batch=WatchBatch(revision=10, events=(gone,))),
+        KeysListed(number=old, listing=Listing(revision=10, entries=())),
+        KeyChangesReceived(number=old, batch=WatchBatch(revision=10, events=(gone,))),
         FollowingFailed(number=old, reason="broken"),
     ):
         assert running.on(event) == []
@@ -326,19 +336,19 @@ def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
 
 
 def test__broken_watch__all_keys_are_listed_again_soon_and_members_run_on(running: Host) -> None:
-    assert running.on(FollowingFailed(number=running.state.follower.number, reason="broken")) == []
+    assert running.on(FollowingFailed(number=running.state.follower.request_number, reason="broken")) == []
     assert running.deadline() == running.now + FIRST_RETRY_S
     (again,) = running.wait(FIRST_RETRY_S)
-    assert isinstance(again, ListAll)
+    assert isinstance(again, ListAllKeys)
     assert isinstance(running.read(*ALL)[0], WatchKeys)
-    assert running.state.granted == {SLOT: CLAIM.create_revision}
+    assert running.state.granted_tokens == {SLOT: CLAIM.create_revision}
 
 
 def test__store_that_has_lost_data__is_listed_again(host: Host) -> None:
     host.wait(0)
     host.read(HOST, revision=20)
     host.hear(revision=3)
-    assert isinstance(host.wait(FIRST_RETRY_S)[0], ListAll)
+    assert isinstance(host.wait(FIRST_RETRY_S)[0], ListAllKeys)
 
 
 def test__during_a_change__nothing_is_listed(host: Host) -> None:
@@ -346,18 +356,18 @@ def test__during_a_change__nothing_is_listed(host: Host) -> None:
     host.on(HELD)
     changes = [effect for effect in [*host.read(), *host.hear(revision=9)] if isinstance(effect, ChangeStore)]
     assert len(changes) == 1
-    host.on(FollowingFailed(number=host.state.follower.number, reason="broken"))
+    host.on(FollowingFailed(number=host.state.follower.request_number, reason="broken"))
     assert host.wait(FIRST_RETRY_S) == []
-    answer = StoreChanged(number=changes[0].number, succeeded=True, revision=10)
-    assert host.on(answer) == [ListAll(number=host.state.follower.number)]
+    answer = StoreChanged(number=changes[0].number, has_succeeded=True, revision=10)
+    assert host.on(answer) == [ListAllKeys(number=host.state.follower.request_number)]
 
 
 def test__wiped_store__is_changed_again_in_spite_of_its_low_revisions(host: Host) -> None:
     host.wait(0)
     host.on(HELD)
     host.read(revision=5000)
-    host.on(StoreChanged(number=1, succeeded=True, revision=5001))
-    assert host.on(FollowingFailed(number=host.state.follower.number, reason="broken")) == []
+    host.on(StoreChanged(number=1, has_succeeded=True, revision=5001))
+    assert host.on(FollowingFailed(number=host.state.follower.request_number, reason="broken")) == []
     host.wait(FIRST_RETRY_S)
     assert any(isinstance(effect, ChangeStore) for effect in host.read(revision=1))
 
@@ -367,7 +377,7 @@ def test__change_of_unknown_outcome__everything_is_listed_before_the_next(host: 
     host.on(HELD)
     host.read()
     assert host.on(ChangeFailed(number=1, reason="no answer")) == []
-    assert [type(effect) for effect in host.wait(FIRST_RETRY_S)] == [ListAll]
+    assert [type(effect) for effect in host.wait(FIRST_RETRY_S)] == [ListAllKeys]
     assert [type(effect) for effect in host.read()] == [WatchKeys]
     assert [type(effect) for effect in host.wait(0.5)] == [ChangeStore]
 
@@ -376,9 +386,9 @@ def test__refused_change__is_repeated_late_and_is_trouble_until_then(host: Host)
     host.wait(0)
     host.on(HELD)
     host.read()
-    host.on(ChangeFailed(number=1, reason="denied", refused=True))
+    host.on(ChangeFailed(number=1, reason="denied", is_refused=True))
     host.wait(FIRST_RETRY_S)
     effects = [*host.read(), *host.hear(revision=9), *host.wait(REFUSED_RETRY_S - 0.1), *host.on(HELD)]
     assert not any(isinstance(effect, ChangeStore) for effect in effects)
-    assert host.state.trouble == "denied"
+    assert host.state.store_error == "denied"
     assert any(isinstance(effect, ChangeStore) for effect in host.wait(0.1))

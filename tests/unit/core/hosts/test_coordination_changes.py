@@ -10,7 +10,7 @@ from unit.core.coordination_world import agreed
 from quaestor_actors.core.follower import FIRST_RETRY_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillSlots
-from quaestor_actors.core.hosts.grants import Grant, Leaving, RunningChanged
+from quaestor_actors.core.hosts.grants import Grant, HostLeaving, RunningSlotsChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
     MAX_OPERATIONS,
@@ -29,34 +29,36 @@ from quaestor_actors.core.store_requests import (
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
+    KeyChangesReceived,
+    KeysListed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
+    ListAllKeys,
+    RevokeLease,
     StoreChanged,
-    Watched,
 )
 
 CONDITIONS = 128
 """The most conditions of a transaction in etcd; it is also the most operations."""
 LEASE, OTHER = 7, 8
 SLOT = Slot("Worker", 1)
-RULES = CoordinationRules(cluster="demo", host="a1", hosts=("a1", "a2"), floating=(Floating(agent="Worker", count=1),))
+RULES = CoordinationRules(
+    cluster="demo", host="a1", hosts=("a1", "a2"), floating_agents=(Floating(agent="Worker", count=1),)
+)
 
 
 def entry(key: str, value: str, revision: int, lease: int = NO_LEASE) -> KeyValue:
     return KeyValue(key=key, value=value, create_revision=revision, mod_revision=revision, lease=lease)
 
 
-HERE = entry(cluster_keys.host_key("demo", "a1"), "a1", 2, LEASE)
-THERE = entry(cluster_keys.host_key("demo", "a2"), "a2", 2, OTHER)
-COORDINATES = entry(cluster_keys.coordinator_key("demo"), "a1", 3, LEASE)
-FOLLOWS = entry(cluster_keys.coordinator_key("demo"), "a2", 3, OTHER)
-PLACE = entry(cluster_keys.slot_key("demo", SLOT), "a1", 4)
-ELSEWHERE = entry(cluster_keys.slot_key("demo", SLOT), "a2", 6)
-CLAIM = entry(cluster_keys.claim_key("demo", SLOT), "a1", 5, LEASE)
-CLAIMED = entry(cluster_keys.claim_key("demo", SLOT), "a2", 5, OTHER)
+HERE = entry(cluster_keys.build_host_key("demo", "a1"), "a1", 2, LEASE)
+THERE = entry(cluster_keys.build_host_key("demo", "a2"), "a2", 2, OTHER)
+COORDINATES = entry(cluster_keys.build_coordinator_key("demo"), "a1", 3, LEASE)
+FOLLOWS = entry(cluster_keys.build_coordinator_key("demo"), "a2", 3, OTHER)
+PLACE = entry(cluster_keys.build_slot_key("demo", SLOT), "a1", 4)
+ELSEWHERE = entry(cluster_keys.build_slot_key("demo", SLOT), "a2", 6)
+CLAIM = entry(cluster_keys.build_claim_key("demo", SLOT), "a1", 5, LEASE)
+CLAIMED = entry(cluster_keys.build_claim_key("demo", SLOT), "a2", 5, OTHER)
 
 
 class Host:
@@ -64,11 +66,11 @@ class Host:
 
     def __init__(self, *entries: KeyValue, rules: CoordinationRules = RULES) -> None:
         self.now, self.rules = 1000.0, rules
-        self.state = coordination.create(now=self.now)
+        self.state = coordination.create_state(now=self.now)
         self.on(ClockAdvanced())
         self.on(LeaseHeld(lease=LEASE, ttl_s=rules.ttl_s))
         listing = Listing(revision=9, entries=(agreed(rules, replace(rules, host="a2")), *entries))
-        self.first = self.on(Listed(number=self.state.follower.number, listing=listing))
+        self.first = self.on(KeysListed(number=self.state.follower.request_number, listing=listing))
 
     def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
         self.now += after_s
@@ -78,11 +80,13 @@ class Host:
     def hear(self, *events: KeyValue | Deleted) -> list[Effect]:
         revision = max(event.mod_revision for event in events)
         batch = WatchBatch(revision=revision, events=events)
-        return self.on(Watched(number=self.state.follower.number, batch=batch))
+        return self.on(KeyChangesReceived(number=self.state.follower.request_number, batch=batch))
 
     def runs(self, *slots: Slot, behind: int = 0) -> list[Effect]:
         """Report the running members; `behind`: how many grants are not applied yet."""
-        return self.on(RunningChanged(running=frozenset(slots), grant=self.state.grant - behind))
+        return self.on(
+            RunningSlotsChanged(running_slots=frozenset(slots), applied_grant=self.state.grant_number - behind)
+        )
 
 
 def changes(effects: list[Effect]) -> list[ChangeStore]:
@@ -90,7 +94,7 @@ def changes(effects: list[Effect]) -> list[ChangeStore]:
 
 
 def grants(effects: list[Effect]) -> list[dict[Slot, int]]:
-    return [dict(effect.slots) for effect in effects if isinstance(effect, Grant)]
+    return [dict(effect.tokens_by_slot) for effect in effects if isinstance(effect, Grant)]
 
 
 # The host's presence and the coordinator
@@ -121,20 +125,20 @@ def test__present_host__coordinates_unless_another_one_does() -> None:
 
 def test__next_change__waits_until_the_watch_has_delivered_the_last_one() -> None:
     host = Host()
-    assert not changes(host.on(StoreChanged(number=1, succeeded=True, revision=10)))
+    assert not changes(host.on(StoreChanged(number=1, has_succeeded=True, revision=10)))
     assert len(changes(host.hear(replace(HERE, mod_revision=10)))) == 1
 
 
 def test__change_that_the_watch_delivers_before_its_answer__still_waits_for_the_answer() -> None:
     host = Host()
     assert not changes(host.hear(replace(HERE, mod_revision=10)))
-    assert len(changes(host.on(StoreChanged(number=1, succeeded=True, revision=10)))) == 1
+    assert len(changes(host.on(StoreChanged(number=1, has_succeeded=True, revision=10)))) == 1
 
 
 def test__change_whose_conditions_do_not_hold__is_decided_again_soon() -> None:
     host = Host()
-    assert not changes(host.on(StoreChanged(number=1, succeeded=False, revision=12)))
-    assert coordination.next_deadline(host.state, host.now, RULES) == host.now + FIRST_RETRY_S
+    assert not changes(host.on(StoreChanged(number=1, has_succeeded=False, revision=12)))
+    assert coordination.find_next_deadline(host.state, host.now, RULES) == host.now + FIRST_RETRY_S
     assert len(changes(host.on(ClockAdvanced(), after_s=FIRST_RETRY_S))) == 1
 
 
@@ -170,14 +174,14 @@ def test__new_coordinator__keeps_right_places() -> None:
 
 
 def test__member_that_is_no_longer_configured__has_no_place() -> None:
-    surplus = entry(cluster_keys.slot_key("demo", Slot("Worker", 2)), "a2", 4)
+    surplus = entry(cluster_keys.build_slot_key("demo", Slot("Worker", 2)), "a2", 4)
     (change,) = changes(Host(HERE, THERE, COORDINATES, ELSEWHERE, surplus).first)
     assert change.operations == (Delete(key=surplus.key),)
     assert HasRevision(key=surplus.key, mod_revision=4) in change.conditions
 
 
 def test__many_members__are_placed_by_transactions_within_etcds_limit() -> None:
-    rules = replace(RULES, floating=(Floating(agent="Worker", count=250),))
+    rules = replace(RULES, floating_agents=(Floating(agent="Worker", count=250),))
     host = Host(HERE, COORDINATES, rules=rules)
     (change,) = changes(host.first)
     assert len(change.operations) == MAX_OPERATIONS - 2
@@ -245,7 +249,7 @@ def test__member_without_a_place__is_stopped_and_released() -> None:
 
 
 def test__many_members__are_released_by_transactions_within_etcds_limit() -> None:
-    claims = [entry(cluster_keys.claim_key("demo", Slot("Worker", n)), "a1", 5, LEASE) for n in range(1, 200)]
+    claims = [entry(cluster_keys.build_claim_key("demo", Slot("Worker", n)), "a1", 5, LEASE) for n in range(1, 200)]
     (change,) = changes(Host(HERE, FOLLOWS, *claims).runs())
     assert len(change.operations) > 1
     assert len(change.conditions) <= CONDITIONS
@@ -256,7 +260,7 @@ def test__lost_claim__member_is_killed_and_claimed_again() -> None:
     host.runs(SLOT)
     grant, kill, change = host.hear(Deleted(key=CLAIM.key, mod_revision=10))
     assert isinstance(grant, Grant)
-    assert grant.slots == {}
+    assert grant.tokens_by_slot == {}
     assert isinstance(kill, KillSlots)
     assert kill.slots == {SLOT}
     assert isinstance(change, ChangeStore)
@@ -269,7 +273,7 @@ def test__lost_claim__member_is_killed_and_claimed_again() -> None:
 def test__leaving_host__stops_its_members_and_deletes_its_own_keys_at_once() -> None:
     host = Host(HERE, THERE, COORDINATES, PLACE, CLAIM)
     host.runs(SLOT)
-    effects = host.on(Leaving())
+    effects = host.on(HostLeaving())
     assert grants(effects) == [{}]
     (change,) = changes(effects)
     assert change.operations == (Delete(key=HERE.key), Delete(key=COORDINATES.key))
@@ -279,21 +283,21 @@ def test__leaving_host__stops_its_members_and_deletes_its_own_keys_at_once() -> 
 def test__host_without_members_that_leaves__releases_its_claims_and_revokes_its_lease_at_once() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
-    host.on(Leaving())
-    host.on(StoreChanged(number=1, succeeded=True, revision=10))
+    host.on(HostLeaving())
+    host.on(StoreChanged(number=1, has_succeeded=True, revision=10))
     assert host.hear(Deleted(key=HERE.key, mod_revision=10)) == []
     (released,) = host.runs()
     assert isinstance(released, ChangeStore)
     assert released.operations == (Delete(key=CLAIM.key),)
-    host.on(StoreChanged(number=2, succeeded=True, revision=11))
-    assert host.hear(Deleted(key=CLAIM.key, mod_revision=11)) == [Revoke(lease=LEASE)]
+    host.on(StoreChanged(number=2, has_succeeded=True, revision=11))
+    assert host.hear(Deleted(key=CLAIM.key, mod_revision=11)) == [RevokeLease(lease=LEASE)]
     assert host.on(ClockAdvanced(), after_s=30) == []
 
 
 def test__leaving_host__claims_nothing_and_does_not_coordinate() -> None:
     host = Host(HERE, FOLLOWS)
-    host.on(Leaving())
-    host.on(StoreChanged(number=1, succeeded=True, revision=10))
+    host.on(HostLeaving())
+    host.on(StoreChanged(number=1, has_succeeded=True, revision=10))
     gone = [Deleted(key=each.key, mod_revision=10) for each in (HERE, FOLLOWS)]
     assert not changes(host.hear(*gone, replace(PLACE, mod_revision=10)))
 
@@ -301,28 +305,28 @@ def test__leaving_host__claims_nothing_and_does_not_coordinate() -> None:
 @pytest.mark.parametrize("said", ["nothing", "older"])
 def test__leaving_host__keeps_its_lease_until_all_agents_have_confirmed_that_nothing_runs(said: str) -> None:
     host = Host(FOLLOWS)
-    host.on(StoreChanged(number=1, succeeded=False, revision=9))
-    effects = host.on(Leaving(), after_s=FIRST_RETRY_S)
+    host.on(StoreChanged(number=1, has_succeeded=False, revision=9))
+    effects = host.on(HostLeaving(), after_s=FIRST_RETRY_S)
     if said == "older":
         effects += host.runs(behind=1)
-    assert not any(isinstance(effect, Revoke) for effect in effects)
-    assert any(isinstance(effect, Revoke) for effect in host.runs())
+    assert not any(isinstance(effect, RevokeLease) for effect in effects)
+    assert any(isinstance(effect, RevokeLease) for effect in host.runs())
 
 
 def test__host_that_leaves_during_an_outage_of_the_store__stops_its_members() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
-    host.on(FollowingFailed(number=host.state.follower.number, reason="broken"))
-    assert grants(host.on(Leaving())) == [{}]
-    assert not any(isinstance(effect, Revoke) for effect in host.runs())
+    host.on(FollowingFailed(number=host.state.follower.request_number, reason="broken"))
+    assert grants(host.on(HostLeaving())) == [{}]
+    assert not any(isinstance(effect, RevokeLease) for effect in host.runs())
 
 
 def test__leaving_host_that_loses_its_lease__requests_no_other() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
-    host.on(Leaving())
+    host.on(HostLeaving())
     host.on(ClockAdvanced(), after_s=RULES.refresh_s)
     effects = host.on(LeaseGone(lease=LEASE))
     assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
     assert not any(isinstance(effect, GrantLease) for effect in effects)
-    assert {type(effect) for effect in host.on(ClockAdvanced(), after_s=60)} <= {ListAll, KillSlots}
+    assert {type(effect) for effect in host.on(ClockAdvanced(), after_s=60)} <= {ListAllKeys, KillSlots}

@@ -13,8 +13,8 @@ from quaestor_actors.core.store_requests import ChangeStore
 KEEP = Floating(agent="Keep", count=1)
 PURGE = Floating(agent="Purge", count=1, prefer=("a1",))
 JOB = Slot("Purge", 1)
-RECORD = cluster_keys.record_key(CLUSTER, JOB)
-COORDINATOR = cluster_keys.coordinator_key(CLUSTER)
+RECORD = cluster_keys.build_job_record_key(CLUSTER, JOB)
+COORDINATOR = cluster_keys.build_coordinator_key(CLUSTER)
 TTL_S = 2.0
 
 
@@ -90,7 +90,7 @@ def test__renamed_agent__stops_at_once_and_an_old_host_does_not_bring_it_back(aw
     halt(world, "a1", "a2", "a3")
     boot(world, "a3")
     assert list_served(world) == {}
-    assert coordination.view_roles(world.machines["a3"].state, world.rules["a3"]).list_withheld() == [JOB]
+    assert coordination.build_role_keys(world.machines["a3"].state, world.rules["a3"]).list_disputed_members() == [JOB]
 
 
 def test__record_of_a_removed_job__stays_until_no_listed_host_has_the_job() -> None:
@@ -181,12 +181,14 @@ def test__hosts_that_take_the_place_of_all_listed_ones__begin_anew() -> None:
 def add_released_host(world: World, name: str, *keys: str) -> None:
     """Write the keys of a host of version 0.2, which declares nothing."""
     lease = world.store.grant(1000.0)
-    write(world, *(Put(key=key, value=name, lease=lease) for key in (cluster_keys.host_key(CLUSTER, name), *keys)))
+    write(
+        world, *(Put(key=key, value=name, lease=lease) for key in (cluster_keys.build_host_key(CLUSTER, name), *keys))
+    )
 
 
 def test__member_that_a_host_of_version_0_2_has_made__keeps_its_record_and_moves_to_such_a_host() -> None:
     world = start(KEEP, away=("a2", "a3"))
-    place = cluster_keys.slot_key(CLUSTER, JOB)
+    place = cluster_keys.build_slot_key(CLUSTER, JOB)
     add_released_host(world, "a2")
     write(world, Put(key=place, value="a3"), Put(key=RECORD, value="paused"))
     world.recover()
@@ -197,7 +199,7 @@ def test__removed_host_of_version_0_2__loses_the_coordination_and_its_places() -
     world = start(KEEP, away=("a2", "a3"))
     halt(world, "a1")
     add_released_host(world, "a3", COORDINATOR)
-    write(world, Put(key=cluster_keys.slot_key(CLUSTER, Slot("Keep", 1)), value="a3"))
+    write(world, Put(key=cluster_keys.build_slot_key(CLUSTER, Slot("Keep", 1)), value="a3"))
     world.configure("a1", KEEP, hosts=("a1", "a2"))
     boot(world, "a1")
     assert (world.store.entries[COORDINATOR].value, list_served(world)) == ("a1", {"Keep/1": "a1"})
@@ -216,5 +218,5 @@ def test__agreement_that_cannot_be_read__is_declared_anew_and_nothing_is_deleted
     world = start(KEEP, first="a2")
     deploy(world, "a1", KEEP, PURGE)
     world.protected = {JOB}
-    write(world, Put(key=cluster_keys.agreement_key(CLUSTER), value=text))
+    write(world, Put(key=cluster_keys.build_agreement_key(CLUSTER), value=text))
     world.converge()

@@ -32,7 +32,7 @@ def started(*floating: Floating, seed: int, ttl_s: float = 10.0) -> World:
 
 
 def coordinator(world: World) -> Machine:
-    return world.machines[world.store.entries[cluster_keys.coordinator_key(CLUSTER)].value]
+    return world.machines[world.store.entries[cluster_keys.build_coordinator_key(CLUSTER)].value]
 
 
 def host_of(world: World, number: int) -> Machine:

@@ -48,7 +48,7 @@ def test__all_hosts_at_once__one_runs_it_and_no_claim_is_left(seed: int) -> None
     world.run(ENOUGH_S)
     ((runner, _),) = world.step_runs
     assert {(host.answer.outcome, host.answer.host) for host in hosts} == {(SUCCEEDED, runner)}
-    assert cluster_keys.claim_key(CLUSTER, STEP) not in world.store.entries
+    assert cluster_keys.build_claim_key(CLUSTER, STEP) not in world.store.entries
 
 
 def test__host_that_is_two_changes_behind__takes_each_success() -> None:
@@ -116,7 +116,7 @@ def test__run_that_is_killed_with_the_lease__fails_no_other_host() -> None:
     begin_on_first(world, hosts, "v1")
     for host in hosts[1:]:
         host.pause()
-    world.store.revoke(world.store.entries[cluster_keys.claim_key(CLUSTER, STEP)].lease)
+    world.store.revoke(world.store.entries[cluster_keys.build_claim_key(CLUSTER, STEP)].lease)
     world.excused_until = world.now + 0.5
     world.spread()
     world.run(1.5)
@@ -149,20 +149,20 @@ def test__other_hosts_run_it_as_an_ordinary_floating_agent__it_stops_there_first
     world, (a1, a2, a3) = start(Floating(agent=STEP.agent, count=1))
     (name,) = world.served()[STEP]
     first = next(host for host in (a1, a2, a3) if host.name != name and host.name != coordinator(world))
-    world.rules[first.name] = replace(world.rules[first.name], floating=())
+    world.rules[first.name] = replace(world.rules[first.name], floating_agents=())
     first.need("v1")
     world.run(ENOUGH_S + 2.0)
     assert (first.answer.outcome, world.served()) == (SUCCEEDED, {})
 
 
 def coordinator(world: World) -> str:
-    return world.store.entries[cluster_keys.coordinator_key(CLUSTER)].value
+    return world.store.entries[cluster_keys.build_coordinator_key(CLUSTER)].value
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"version":2,"runs":[]}', '{"version":1,"runs":[{"number":1e999}]}'])
 def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str) -> None:
     world, (a1, _, _) = start()
-    key = cluster_keys.step_key(CLUSTER, STEP)
+    key = cluster_keys.build_step_key(CLUSTER, STEP)
     world.store.transact(ChangeStore(number=0, operations=(Put(key=key, value=text),), conditions=()))
     world.spread()
     assert (change(world, a1, "", "v1")[0], world.step_runs) == (FAILED, [])
@@ -170,7 +170,7 @@ def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str
 
 
 def test__record__keeps_its_successes_through_many_failures_and_stays_small() -> None:
-    runs: step_record.Runs = ()
+    runs: step_record.StepRuns = ()
     for number in range(250):
         result = StepResult(token=1, outcome=SUCCEEDED if number < 120 else FAILED, error="x" * 900 * (number >= 120))
         runs = step_record.end_run(step_record.begin_run(runs, f"{number:032}", "a1"), result)

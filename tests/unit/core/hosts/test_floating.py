@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.hosts.floating import applied_by_all, floating_of, granted_to, reconfigured, slots_of
+from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.hosts.floating import (
+    apply_grant,
+    build_reconfigured_event,
+    find_last_applied_grant,
+    list_placeable_agents,
+    parse_slots,
+)
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
 CRON = Floating(agent="Cron", count=2)
@@ -19,40 +25,43 @@ SPEC = ClusterSpec(
 
 
 def test__nothing_granted__floating_agents_have_no_members() -> None:
-    cron, worker = granted_to(SPEC, {}).agents
+    cron, worker = apply_grant(SPEC, {}).agents
     assert (cron.members, worker.members) == ({}, {"Worker/1": 1})
-    assert floating_of(SPEC) == (CRON,)
+    assert list_placeable_agents(SPEC) == (CRON,)
 
 
 def test__granted_members__have_tokens_and_other_members_have_none() -> None:
-    cron, worker = granted_to(SPEC, {Slot("Cron", 2): 17, Slot("Worker", 1): 4, Slot("Gone", 1): 5}).agents
+    cron, worker = apply_grant(SPEC, {Slot("Cron", 2): 17, Slot("Worker", 1): 4, Slot("Gone", 1): 5}).agents
     assert cron.members == {"Cron/2": 2}
     assert (cron.token(1), cron.token(2), worker.token(1)) == (None, 17, None)
 
 
 def test__granted_member_that_is_no_longer_configured__is_left_out() -> None:
-    cron, _ = granted_to(SPEC, {Slot("Cron", 3): 1, Slot("Cron", 1): 2}).agents
+    cron, _ = apply_grant(SPEC, {Slot("Cron", 3): 1, Slot("Cron", 1): 2}).agents
     assert cron.members == {"Cron/1": 1}
 
 
 def test__another_token__is_another_process() -> None:
-    first, second = (granted_to(SPEC, {Slot("Cron", 1): token}).agents[0] for token in (1, 2))
-    assert fingerprints(first).keys() == fingerprints(second).keys() == {"Cron/1"}
-    assert fingerprints(first) != fingerprints(second)
+    first, second = (apply_grant(SPEC, {Slot("Cron", 1): token}).agents[0] for token in (1, 2))
+    assert compute_fingerprints(first).keys() == compute_fingerprints(second).keys() == {"Cron/1"}
+    assert compute_fingerprints(first) != compute_fingerprints(second)
 
 
 def test__floating_members_that_come_and_go__have_reasons_of_their_own() -> None:
-    pinned, floating = reconfigured(replace(SPEC.agents[0], floating=None)), reconfigured(SPEC.agents[0])
-    assert (pinned.added, pinned.gone) == ("added to the configuration", "no longer configured")
-    assert (floating.added, floating.gone) == ("placed on this host", "no longer placed on this host")
-    assert floating.configured == {}
+    pinned, floating = (
+        build_reconfigured_event(replace(SPEC.agents[0], floating=None)),
+        build_reconfigured_event(SPEC.agents[0]),
+    )
+    assert (pinned.added_reason, pinned.removed_reason) == ("added to the configuration", "no longer configured")
+    assert (floating.added_reason, floating.removed_reason) == ("placed on this host", "no longer placed on this host")
+    assert floating.configured_fingerprints == {}
 
 
 def test__slots__are_those_of_the_given_agents() -> None:
-    assert slots_of(["Cron/1", "A B/12", "Worker/1"], {"Cron", "A B"}) == {Slot("Cron", 1), Slot("A B", 12)}
+    assert parse_slots(["Cron/1", "A B/12", "Worker/1"], {"Cron", "A B"}) == {Slot("Cron", 1), Slot("A B", 12)}
 
 
 def test__applied_grant__is_that_of_the_slowest_agent() -> None:
-    assert applied_by_all(7, [], {}) == 7
-    assert applied_by_all(7, ["A", "B"], {"A": 7, "B": 6}) == 6
-    assert applied_by_all(7, ["A", "B"], {"A": 7}) == 0
+    assert find_last_applied_grant(7, [], {}) == 7
+    assert find_last_applied_grant(7, ["A", "B"], {"A": 7, "B": 6}) == 6
+    assert find_last_applied_grant(7, ["A", "B"], {"A": 7}) == 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.hosts.near_names import instead_of
+from quaestor_actors.core.hosts.near_names import suggest_names
 
 MEMBERS = ("Worker/1", "Worker/2", "Store/1")
 AGENTS = "Its agents: Worker, Store"
@@ -26,14 +26,14 @@ AGENTS = "Its agents: Worker, Store"
     ],
 )
 def test__instead_of__a_near_name_first_and_then_what_there_is(unknown: str, sentence: str) -> None:
-    assert instead_of(unknown, MEMBERS) == sentence
+    assert suggest_names(unknown, MEMBERS) == sentence
 
 
 def test__instead_of__many_members__names_the_first_ones() -> None:
     members = [f"Worker/{number}" for number in range(1, 1001)]
-    assert instead_of("Worker/x", members).endswith("Worker/7, Worker/8 and 992 more")
+    assert suggest_names("Worker/x", members).endswith("Worker/7, Worker/8 and 992 more")
 
 
 def test__instead_of__no_members__names_the_agents() -> None:
-    assert instead_of("Storr", (), ["Store"]) == "Did you mean Store? Its agents: Store"
-    assert instead_of("Store", ()) == "It has no agents"
+    assert suggest_names("Storr", (), ["Store"]) == "Did you mean Store? Its agents: Store"
+    assert suggest_names("Store", ()) == "It has no agents"

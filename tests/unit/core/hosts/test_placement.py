@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.profiles import examples
 
-from quaestor_actors.core.hosts.placement import place
+from quaestor_actors.core.hosts.placement import place_members
 from quaestor_actors.core.spec import Floating, Slot
 
 HOSTS = ("a1", "a2", "a3", "a4")
@@ -45,51 +45,51 @@ def test__members_of_an_agent__are_numbered_from_one() -> None:
 
 
 def test__first_placement__spreads_members_in_the_order_of_the_hosts() -> None:
-    placed = place([Floating(agent="Worker", count=5)], {"a3", "a2", "a1"}, HOSTS, {})
+    placed = place_members([Floating(agent="Worker", count=5)], {"a3", "a2", "a1"}, HOSTS, {})
     assert placed == workers("a1", "a2", "a3", "a1", "a2")
 
 
 def test__lost_host__only_its_members_move() -> None:
-    placed = place([Floating(agent="Worker", count=3)], {"a1", "a3"}, HOSTS, workers("a1", "a2", "a3"))
+    placed = place_members([Floating(agent="Worker", count=3)], {"a1", "a3"}, HOSTS, workers("a1", "a2", "a3"))
     assert placed == workers("a1", "a1", "a3")
 
 
 def test__returning_host__no_member_moves_to_it() -> None:
     present = workers("a1", "a1", "a3")
-    assert place([Floating(agent="Worker", count=3)], {"a1", "a2", "a3"}, HOSTS, present) == present
+    assert place_members([Floating(agent="Worker", count=3)], {"a1", "a2", "a3"}, HOSTS, present) == present
 
 
 def test__new_member__goes_to_the_host_with_the_fewest_of_its_agent() -> None:
-    placed = place([Floating(agent="Worker", count=4)], {"a1", "a2", "a3"}, HOSTS, workers("a1", "a1", "a3"))
+    placed = place_members([Floating(agent="Worker", count=4)], {"a1", "a2", "a3"}, HOSTS, workers("a1", "a1", "a3"))
     assert placed == workers("a1", "a1", "a3", "a2")
 
 
 def test__preferred_host__is_taken_first() -> None:
     agent = Floating(agent="Worker", count=3, prefer=("a3", "a2"))
-    assert place([agent], {"a1", "a2", "a3"}, HOSTS, {}) == workers("a3", "a2", "a1")
+    assert place_members([agent], {"a1", "a2", "a3"}, HOSTS, {}) == workers("a3", "a2", "a1")
 
 
 def test__returning_preferred_host__no_member_moves_to_it() -> None:
     agent = Floating(agent="Worker", count=1, prefer=("a3",))
-    assert place([agent], {"a1", "a3"}, HOSTS, workers("a1")) == workers("a1")
+    assert place_members([agent], {"a1", "a3"}, HOSTS, workers("a1")) == workers("a1")
 
 
 def test__without_spread__preferred_host_takes_all() -> None:
     agent = Floating(agent="Worker", count=3, spread=False, prefer=("a2",))
-    assert place([agent], {"a1", "a2", "a3"}, HOSTS, {}) == workers("a2", "a2", "a2")
+    assert place_members([agent], {"a1", "a2", "a3"}, HOSTS, {}) == workers("a2", "a2", "a2")
 
 
 def test__without_preference__least_loaded_host_is_taken() -> None:
     agents = [Floating(agent="Cron", count=1), Floating(agent="Worker", count=1)]
-    assert place(agents, {"a1", "a2"}, HOSTS, {}) == {Slot("Cron", 1): "a1", Slot("Worker", 1): "a2"}
+    assert place_members(agents, {"a1", "a2"}, HOSTS, {}) == {Slot("Cron", 1): "a1", Slot("Worker", 1): "a2"}
 
 
 def test__without_hosts__nothing_is_placed() -> None:
-    assert place([Floating(agent="Worker", count=2)], set(), HOSTS, workers("a1", "a2")) == {}
+    assert place_members([Floating(agent="Worker", count=2)], set(), HOSTS, workers("a1", "a2")) == {}
 
 
 def test__host_that_is_not_configured__keeps_its_members_and_gets_no_others() -> None:
-    placed = place([Floating(agent="Worker", count=2)], {"a1", "b9"}, HOSTS, workers("b9"))
+    placed = place_members([Floating(agent="Worker", count=2)], {"a1", "b9"}, HOSTS, workers("b9"))
     assert placed == workers("b9", "a1")
 
 
@@ -101,7 +101,7 @@ def test__host_that_is_not_configured__keeps_its_members_and_gets_no_others() ->
 def test__any_placement__has_each_member_once_on_a_present_host(
     agents: list[Floating], hosts: set[str], present: dict[Slot, str]
 ) -> None:
-    placed = place(agents, hosts, HOSTS, present)
+    placed = place_members(agents, hosts, HOSTS, present)
     assert placed.keys() == (slots_of(agents) if hosts else set())
     assert set(placed.values()) <= hosts
 
@@ -111,10 +111,10 @@ def test__any_placement__has_each_member_once_on_a_present_host(
 def test__any_placement__moves_no_member_of_a_present_host(
     agents: list[Floating], hosts: set[str], present: dict[Slot, str]
 ) -> None:
-    placed = place(agents, hosts, HOSTS, present)
+    placed = place_members(agents, hosts, HOSTS, present)
     right = {slot: host for slot, host in present.items() if slot in slots_of(agents) and host in hosts}
     assert right.items() <= placed.items()
-    assert place(agents, hosts, HOSTS, placed) == placed
+    assert place_members(agents, hosts, HOSTS, placed) == placed
 
 
 @settings(max_examples=examples(40))
@@ -124,14 +124,14 @@ def test__any_placement__does_not_depend_on_the_order_of_its_input(
 ) -> None:
     shuffled = list(present.items())
     random.shuffle(shuffled)
-    other = place(iter(agents), frozenset(hosts), iter(HOSTS), dict(shuffled))
-    assert other == place(agents, hosts, HOSTS, present)
+    other = place_members(iter(agents), frozenset(hosts), iter(HOSTS), dict(shuffled))
+    assert other == place_members(agents, hosts, HOSTS, present)
 
 
 @settings(max_examples=examples(40))
 @given(agents, hosts.filter(bool))
 def test__first_placement__no_host_has_two_more_than_another(agents: list[Floating], hosts: set[str]) -> None:
-    placed = place(agents, hosts, HOSTS, {})
+    placed = place_members(agents, hosts, HOSTS, {})
     for agent in agents:
         copies = Counter(host for slot, host in placed.items() if slot.agent == agent.agent)
         numbers = [copies[host] for host in hosts]
@@ -143,7 +143,7 @@ def test__first_placement__no_host_has_two_more_than_another(agents: list[Floati
 def test__new_member__goes_to_a_preferred_host_as_far_as_spread_allows(
     agents: list[Floating], hosts: set[str], present: dict[Slot, str]
 ) -> None:
-    placed = place(agents, hosts, HOSTS, present)
+    placed = place_members(agents, hosts, HOSTS, present)
     for agent in agents:
         order = [host for host in agent.prefer if host in hosts]
         rest = hosts.difference(order)

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.hosts.selector import Chosen, ChosenOnHosts, HostMembers, choose, choose_on_hosts, split
+from quaestor_actors.core.hosts.selector import (
+    HostMembers,
+    MemberSelection,
+    MultiHostSelection,
+    select_members,
+    select_members_on_hosts,
+    split_selector,
+)
 
 MEMBERS = ("Worker/1", "Worker/2", "Worker/10", "Store/1")
 WORKERS = MEMBERS[:3]
@@ -27,25 +34,29 @@ WORKERS = MEMBERS[:3]
     ],
 )
 def test__choose__known_names__each_member_once_in_order(selectors: list[str], members: tuple[str, ...]) -> None:
-    assert choose(selectors, MEMBERS) == Chosen(members=members, unknown=())
+    assert select_members(selectors, MEMBERS) == MemberSelection(members=members, unknown_selectors=())
 
 
 @pytest.mark.parametrize("stranger", ["Worker/3", "Work", "Worker/", "Worker/1/*", "", "/", "/*"])
 def test__choose__names_no_member__is_unknown(stranger: str) -> None:
-    assert choose(["Store", stranger], MEMBERS) == Chosen(members=("Store/1",), unknown=(stranger,))
+    assert select_members(["Store", stranger], MEMBERS) == MemberSelection(
+        members=("Store/1",), unknown_selectors=(stranger,)
+    )
 
 
 def test__choose__no_members__everything_is_unknown() -> None:
-    assert choose(["Worker", "Worker/1"], []) == Chosen(members=(), unknown=("Worker", "Worker/1"))
+    assert select_members(["Worker", "Worker/1"], []) == MemberSelection(
+        members=(), unknown_selectors=("Worker", "Worker/1")
+    )
 
 
 def test__choose__agent_with_such_a_name__is_meant_alone() -> None:
     members = ("all/1", "greeter/1", "Greeter/1")
-    assert choose(["all"], members).members == ("all/1",)
-    assert choose(["*"], members).members == members
-    assert choose(["greeter"], members).members == ("greeter/1",)
-    assert choose(["Greeter/1"], members).members == ("Greeter/1",)
-    assert choose(["GREETER"], members).unknown == ("GREETER",)
+    assert select_members(["all"], members).members == ("all/1",)
+    assert select_members(["*"], members).members == members
+    assert select_members(["greeter"], members).members == ("greeter/1",)
+    assert select_members(["Greeter/1"], members).members == ("Greeter/1",)
+    assert select_members(["GREETER"], members).unknown_selectors == ("GREETER",)
 
 
 WORKERS = ("Worker/1", "Worker/2")
@@ -68,7 +79,7 @@ ONE_AWAITED = {**ALL_THERE, "a3": HostMembers(members=None, is_reachable=False)}
     ],
 )
 def test__split(text: str, expected: tuple[str, str | None]) -> None:
-    assert split(text, ALL_THERE) == expected
+    assert split_selector(text, ALL_THERE) == expected
 
 
 @pytest.mark.parametrize(
@@ -85,37 +96,37 @@ def test__split(text: str, expected: tuple[str, str | None]) -> None:
     ],
 )
 def test__named__are_chosen_by_host(selectors: list[str], expected: dict[str, tuple[str, ...]]) -> None:
-    assert choose_on_hosts(selectors, ALL_THERE) == ChosenOnHosts(
-        members=expected, unknown=(), out_of_reach=(), left_out=()
+    assert select_members_on_hosts(selectors, ALL_THERE) == MultiHostSelection(
+        members_by_host=expected, unknown_selectors=(), unreachable_selectors=(), skipped_hosts=()
     )
 
 
 @pytest.mark.parametrize("text", ["Nobody", "Worker/9", "Worker/1@b9", "Report/1@a1", "@a1", ""])
 def test__selector_that_names_no_member_on_any_host__is_unknown(text: str) -> None:
-    assert choose_on_hosts([text], ALL_THERE).unknown == (text,)
+    assert select_members_on_hosts([text], ALL_THERE).unknown_selectors == (text,)
 
 
 def test__only_on_a_lost_host__is_out_of_reach() -> None:
-    assert choose_on_hosts(["Worker/1@a3"], ONE_LOST).out_of_reach == (("Worker/1@a3", "a3"),)
-    assert choose_on_hosts(["Other"], ONE_LOST).out_of_reach == (("Other", "a3"),)
+    assert select_members_on_hosts(["Worker/1@a3"], ONE_LOST).unreachable_selectors == (("Worker/1@a3", "a3"),)
+    assert select_members_on_hosts(["Other"], ONE_LOST).unreachable_selectors == (("Other", "a3"),)
 
 
 def test__not_on_a_lost_host__is_unknown() -> None:
-    assert choose_on_hosts(["Worker/2@a3"], ONE_LOST).unknown == ("Worker/2@a3",)
+    assert select_members_on_hosts(["Worker/2@a3"], ONE_LOST).unknown_selectors == ("Worker/2@a3",)
 
 
 def test__also_on_a_lost_host__is_left_out_there() -> None:
-    chosen = choose_on_hosts(["Worker/1", "Report"], ONE_LOST)
-    assert chosen.left_out == ("a3",)
-    assert chosen.members == {"a1": ("Worker/1",), "A2": ("Worker/1", "Report/1")}
-    assert choose_on_hosts(["Report"], ONE_LOST).left_out == ()
+    chosen = select_members_on_hosts(["Worker/1", "Report"], ONE_LOST)
+    assert chosen.skipped_hosts == ("a3",)
+    assert chosen.members_by_host == {"a1": ("Worker/1",), "A2": ("Worker/1", "Report/1")}
+    assert select_members_on_hosts(["Report"], ONE_LOST).skipped_hosts == ()
 
 
 def test__host_that_was_never_heard__may_have_it() -> None:
-    assert choose_on_hosts(["Report"], ONE_AWAITED).left_out == ("a3",)
-    assert choose_on_hosts(["Other@a3"], ONE_AWAITED).out_of_reach == (("Other@a3", "a3"),)
-    assert choose_on_hosts(["Other"], ONE_AWAITED).unknown == ("Other",)
+    assert select_members_on_hosts(["Report"], ONE_AWAITED).skipped_hosts == ("a3",)
+    assert select_members_on_hosts(["Other@a3"], ONE_AWAITED).unreachable_selectors == (("Other@a3", "a3"),)
+    assert select_members_on_hosts(["Other"], ONE_AWAITED).unknown_selectors == ("Other",)
 
 
 def test__on_one_machine__an_at_sign_belongs_to_the_member() -> None:
-    assert split("my@Worker/1", [""]) == ("my@Worker/1", None)
+    assert split_selector("my@Worker/1", [""]) == ("my@Worker/1", None)

@@ -7,23 +7,23 @@ from dataclasses import replace
 from support.agent_story import DEGRADED, DRAINED, DRAINING, RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.events import events_between
+from quaestor_actors.core.agent.events import list_group_events
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     DrainRequested,
+    ForeignProcessFound,
     Health,
-    Kill,
+    KillProcess,
     MemberState,
     RegisterMember,
     StopProbe,
     StopRequested,
-    StrangerFound,
-    Terminate,
+    TerminateProcess,
 )
 
 BUSY_S = 100.0
-KNOWING = replace(RULES, knows_busy=True, busy_s=BUSY_S, probe_interval_s=30.0)
+KNOWING = replace(RULES, can_detect_busy=True, max_busy_s=BUSY_S, probe_interval_s=30.0)
 
 
 def busy(**changes: object) -> Story:
@@ -50,7 +50,7 @@ def test__busy__begin_and_end_are_events() -> None:
     for health in (Health.BUSY, Health.BUSY, Health.SERVING, Health.SERVING):
         before = story.group
         story.health(health, after_s=7)
-        told += events_between(before, story.group, agent="W", at=story.now)
+        told += list_group_events(before, story.group, agent="W", at=story.now)
     assert [(event.before, event.after) for event in told] == [("serving", "serving")] * 2
     assert [event.reason.split(";")[0] for event in told] == ["busy: busy", "was busy for 14 s"]
 
@@ -59,29 +59,29 @@ def test__busy__no_progress_for_long__is_drained_and_replaced() -> None:
     story = busy(drain_s=10.0).time(BUSY_S)
     assert story.states == [DRAINING]
     assert story.member().reason == "answered no health check for 100 s; unhealthy"
-    assert story.time(10).kinds == [Terminate]
+    assert story.time(10).kinds == [TerminateProcess]
     assert story.exited().states == [STARTING]
     assert story.member().busy_since is None
 
 
 def test__busy__limit_is_raised_meanwhile__has_more_time() -> None:
     story = busy().time(BUSY_S - 1)
-    story.rules = replace(KNOWING, busy_s=2 * BUSY_S)
-    story.feed(MembersReconfigured(configured=story.group.configured))
+    story.rules = replace(KNOWING, max_busy_s=2 * BUSY_S)
+    story.feed(MembersReconfigured(configured_fingerprints=story.group.configured_fingerprints))
     assert story.time(BUSY_S).states == [SERVING]
     assert story.time(1).states == [STOPPING]
 
 
 def test__busy__no_longer_checked__serves() -> None:
     story = busy()
-    story.rules = replace(KNOWING, probed=False)
-    story.feed(MembersReconfigured(configured=story.group.configured))
+    story.rules = replace(KNOWING, has_health_check=False)
+    story.feed(MembersReconfigured(configured_fingerprints=story.group.configured_fingerprints))
     assert story.time(BUSY_S).states == [SERVING]
 
 
 def test__busy__supervisor_is_replaced__the_time_goes_on() -> None:
     story = busy().time(BUSY_S - 1)
-    story.group, _ = group.resume(story.group, ["W/1"], story.now, story.rules, 0.5)
+    story.group, _ = group.resume_group(story.group, ["W/1"], story.now, story.rules, 0.5)
     assert story.health(Health.BUSY).states == [SERVING]
     assert story.time(1).states == [STOPPING]
 
@@ -93,27 +93,29 @@ def test__busy__drained_by_hand__stays_so() -> None:
 
 
 def test__busy__stopped_by_hand__finishes_its_requests() -> None:
-    assert Story(replace(DRAINED, knows_busy=True)).health(Health.BUSY).fact(1, StopRequested()).states == [DRAINING]
+    assert Story(replace(DRAINED, can_detect_busy=True)).health(Health.BUSY).fact(1, StopRequested()).states == [
+        DRAINING
+    ]
 
 
 def test__busy__then_hung__is_killed() -> None:
-    assert busy(drain_s=10.0).health(Health.TIMEOUT).kinds == [DeregisterMember, StopProbe, Kill]
+    assert busy(drain_s=10.0).health(Health.TIMEOUT).kinds == [DeregisterMember, StopProbe, KillProcess]
 
 
 def test__hung__is_killed_without_the_polite_time() -> None:
     story = Story(KNOWING).health(Health.TIMEOUT)
-    assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, Kill])
+    assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, KillProcess])
 
 
 def test__hung__below_the_threshold__is_not_asked_when_it_is_stopped_either() -> None:
     story = Story(replace(KNOWING, failure_threshold=3)).health(Health.TIMEOUT)
     assert story.states == [DEGRADED]
-    assert Kill in story.fact(1, StopRequested()).kinds
+    assert KillProcess in story.fact(1, StopRequested()).kinds
     assert story.exited().states == [STOPPED]
 
 
 def test__no_answer__busy_or_hung_is_not_known__is_asked_to_end() -> None:
-    assert Terminate in Story().health(Health.TIMEOUT).kinds
+    assert TerminateProcess in Story().health(Health.TIMEOUT).kinds
 
 
 def test__starting__clients_were_faster_than_the_first_check__has_time() -> None:
@@ -129,7 +131,7 @@ def test__starting__busy_for_too_long__is_a_failed_start() -> None:
 
 def test__found_busy__is_taken_over_when_it_answers() -> None:
     story = Story(KNOWING).exited()
-    story.fact(1, StrangerFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.BUSY)
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.BUSY)
     assert story.states == [STARTING]
     assert story.health(Health.SERVING).states == [SERVING]
 

@@ -15,13 +15,13 @@ import pytest
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
+    AgentPhase,
+    AgentState,
     DeadlinesDue,
     Event,
     GateOpened,
-    Group,
-    MemberFact,
+    MemberFactReported,
     MembersReconfigured,
-    Phase,
     ReplaceAll,
     RestartMember,
     RestartRolling,
@@ -30,25 +30,25 @@ from quaestor_actors.core.agent.state import (
 )
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
-    Admitted,
     BecameIdle,
     DeadlinePassed,
     DrainRequested,
     Fact,
+    ForeignProcessFound,
     Health,
     HealthReported,
-    Member,
     MemberRules,
     MemberState,
     MemoryMeasured,
     ProcessExited,
+    ProcessSpawned,
     ReplaceRequested,
     RulesChanged,
-    Spawned,
     SpawnFailed,
+    StartAdmitted,
     StartRequested,
     StopRequested,
-    StrangerFound,
+    SupervisedMember,
     UndrainRequested,
 )
 from quaestor_actors.core.process_id import ProcessId
@@ -63,7 +63,7 @@ SOON = 1.0
 RULES = (
     MemberRules(drain_s=3, failure_threshold=2, startup_retries=2, recycling_interval_s=50, recycling_bytes=1),
     MemberRules(restart=RestartType.TEMPORARY),
-    MemberRules(probed=False, shutdown_deadline_s=0),
+    MemberRules(has_health_check=False, shutdown_deadline_s=0),
 )
 
 Edges = set[tuple[str, str]]
@@ -80,7 +80,7 @@ def diagram(number: int) -> tuple[Edges, list[str]]:
 # Members
 
 
-def normal(member: Member) -> Member:
+def normal(member: SupervisedMember) -> SupervisedMember:
     """Return the member without names, counts and times, so that there are finitely many members."""
     return replace(
         member,
@@ -108,16 +108,16 @@ def facts(incarnation: int) -> list[Fact]:
     return [
         StartRequested(),
         *(StopRequested(force=force) for force in (False, True)),
-        StopRequested(afterwards=MemberState.FAILED),
+        StopRequested(final_state=MemberState.FAILED),
         ReplaceRequested(reason="r"),
         DrainRequested(reason="r"),
         UndrainRequested(reason="r"),
-        Admitted(fingerprint="f1"),
+        StartAdmitted(fingerprint="f1"),
         RulesChanged(),
-        Spawned(incarnation=incarnation, process=PROCESS, port=1),
-        *(StrangerFound(incarnation=incarnation, process=each, port=1, holder="h") for each in (PROCESS, None)),
+        ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
+        *(ForeignProcessFound(incarnation=incarnation, process=each, port=1, holder="h") for each in (PROCESS, None)),
         SpawnFailed(incarnation=incarnation, reason="r"),
-        *(ProcessExited(incarnation=incarnation, reason="r", normal=each) for each in (False, True)),
+        *(ProcessExited(incarnation=incarnation, reason="r", is_normal=each) for each in (False, True)),
         *(HealthReported(incarnation=incarnation, health=health, detail="d") for health in Health),
         BecameIdle(incarnation=incarnation, detail="d"),
         MemoryMeasured(incarnation=incarnation, resident_bytes=2),
@@ -125,19 +125,19 @@ def facts(incarnation: int) -> list[Fact]:
     ]
 
 
-def next_members(member: Member) -> Iterator[Member]:
+def next_members(member: SupervisedMember) -> Iterator[SupervisedMember]:
     for rules in RULES:
         for fact in facts(member.incarnation):
             # After a long time of serving, failures are forgiven, and the states that follow from them would not
             # appear.
             now = LATE if isinstance(fact, DeadlinePassed) else 0.0
-            yield lifecycle.decide(member, fact, now, rules, 0.5)[0]
+            yield lifecycle.decide_member(member, fact, now, rules, 0.5)[0]
         for alive in (False, True):
-            yield lifecycle.resume(member, alive=alive, now=0.0, rules=rules, draw=0.5)[0]
+            yield lifecycle.resume_member(member, is_alive=alive, now=0.0, rules=rules, random_draw=0.5)[0]
 
 
 def member_edges() -> Edges:
-    first = normal(Member(member_id="W/1"))
+    first = normal(SupervisedMember(member_id="W/1"))
     seen, queue, edges = {first}, deque([first]), {("[*]", first.state.value)}
     while queue:
         member = queue.popleft()
@@ -163,18 +163,18 @@ FRAGILE = MemberRules(
     restart=RestartType.TRANSIENT,
     intensity=Intensity(limit=0, period_s=60),
     auto_shutdown=AutoShutdown.ANY_SIGNIFICANT,
-    probed=False,
+    has_health_check=False,
 )
 
 
-def events(state: Group) -> list[Event]:
+def events(state: AgentState) -> list[Event]:
     told: list[Event] = [
-        *(StartAll(gate_open=gate, fresh=fresh) for gate, fresh in product((False, True), repeat=2)),
+        *(StartAll(is_gate_open=gate, is_fresh_launch=fresh) for gate, fresh in product((False, True), repeat=2)),
         GateOpened(),
         StopAll(reason="r"),
         ReplaceAll(reason="r"),
         *(
-            MembersReconfigured(configured=configured)
+            MembersReconfigured(configured_fingerprints=configured)
             for configured in ({W1: "f1"}, {W1: "f2"}, {W1: "f1", W2: "f1"}, {})
         ),
         RestartMember(member_id=W1, reason="r"),
@@ -186,25 +186,32 @@ def events(state: Group) -> list[Event]:
         lived: list[Fact] = [
             StartRequested(),
             StopRequested(),
-            Spawned(incarnation=incarnation, process=PROCESS, port=1),
-            *(ProcessExited(incarnation=incarnation, reason="r", normal=normal) for normal in (False, True)),
+            ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
+            *(ProcessExited(incarnation=incarnation, reason="r", is_normal=normal) for normal in (False, True)),
         ]
-        told += [MemberFact(member_id=name, fact=fact) for fact in lived]
+        told += [MemberFactReported(member_id=name, fact=fact) for fact in lived]
     return told
 
 
-def group_key(state: Group) -> tuple[object, ...]:
+def group_key(state: AgentState) -> tuple[object, ...]:
     members = tuple((name, normal(member)) for name, member in state.members.items())
-    return (state.phase, state.gate_open, bool(state.restarts), state.held, tuple(state.configured.items()), members)
+    return (
+        state.phase,
+        state.is_gate_open,
+        bool(state.restart_times),
+        state.held_members,
+        tuple(state.configured_fingerprints.items()),
+        members,
+    )
 
 
 def group_edges() -> Edges:
-    first = Group(configured=MappingProxyType({}))
+    first = AgentState(configured_fingerprints=MappingProxyType({}))
     seen, queue, edges = {group_key(first)}, deque([first]), {("[*]", first.phase.value)}
-    while queue and len(edges) < len(Phase) ** 2:
+    while queue and len(edges) < len(AgentPhase) ** 2:
         state = queue.popleft()
         for event in events(state):
-            after, _ = group.decide(state, [event], 0.0, FRAGILE, 0.5)
+            after, _ = group.decide_group(state, [event], 0.0, FRAGILE, 0.5)
             edges.add((state.phase.value, after.phase.value))
             if group_key(after) not in seen:
                 seen.add(group_key(after))
@@ -221,5 +228,5 @@ def test__diagram_of_groups__explored__shows_every_edge_and_no_other() -> None:
 
 def test__page__every_state_and_phase__is_described() -> None:
     text = PAGE.read_text()
-    missing = [each.value for each in (*MemberState, *Phase) if f"| `{each.value}` |" not in text]
+    missing = [each.value for each in (*MemberState, *AgentPhase) if f"| `{each.value}` |" not in text]
     assert not missing

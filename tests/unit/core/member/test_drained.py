@@ -6,11 +6,18 @@ import pytest
 from support.agent_story import DRAINED, RULES, SERVING, STOPPED, Story, by_name
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import MemberFact, MembersReconfigured, ReplaceAll, RestartMember, StartAll
+from quaestor_actors.core.agent.state import (
+    MemberFactReported,
+    MembersReconfigured,
+    ReplaceAll,
+    RestartMember,
+    StartAll,
+)
 from quaestor_actors.core.member.state import (
     BecameIdle,
     DeregisterMember,
     DrainRequested,
+    ForeignProcessFound,
     Health,
     MemberState,
     RegisterMember,
@@ -18,8 +25,7 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopProbe,
     StopRequested,
-    StrangerFound,
-    Terminate,
+    TerminateProcess,
     UndrainRequested,
     WatchIdle,
 )
@@ -84,7 +90,7 @@ def test__health__goes_on_being_checked_and_decides_as_ever(verdict: Health) -> 
         assert story.member().reason == "drained by hand"
         assert RegisterMember not in story.kinds
     else:
-        assert (story.states, story.kinds) == ([MemberState.STOPPING], [DeregisterMember, StopProbe, Terminate])
+        assert (story.states, story.kinds) == ([MemberState.STOPPING], [DeregisterMember, StopProbe, TerminateProcess])
 
 
 def test__exit__is_restarted_and_stays_drained() -> None:
@@ -123,36 +129,41 @@ def test__drained__agent_starts_afresh__stays_drained() -> None:
 
 def test__drained__next_start_of_the_cluster__serves() -> None:
     story = drained()
-    assert story.feed(StartAll(fresh=True)).states == [MemberState.DRAINED], "its launcher was killed"
-    story.group = group.leave(story.group)
-    assert story.feed(StartAll(fresh=True)).states == [SERVING]
-    assert drained().feed(StartAll(fresh=False)).states == [OUT]
+    assert story.feed(StartAll(is_fresh_launch=True)).states == [MemberState.DRAINED], "its launcher was killed"
+    story.group = group.release_group(story.group)
+    assert story.feed(StartAll(is_fresh_launch=True)).states == [SERVING]
+    assert drained().feed(StartAll(is_fresh_launch=False)).states == [OUT]
 
 
 def test__drained__changed_configuration__is_replaced_at_once_and_nobody_waits_for_it() -> None:
-    story = drained(members=3).feed(MembersReconfigured(configured=by_name("f2", 3)))
+    story = drained(members=3).feed(MembersReconfigured(configured_fingerprints=by_name("f2", 3)))
     assert [state is MemberState.STOPPING for state in story.states] == [True, True, False]
     assert story.exited(1).serving(1).states[0] is OUT
 
 
 def test__drained__is_not_missed_when_another_one_is_replaced() -> None:
-    story = drained(members=2).feed(MembersReconfigured(configured={"W/1": "f1", "W/2": "f2"}))
+    story = drained(members=2).feed(MembersReconfigured(configured_fingerprints={"W/1": "f1", "W/2": "f2"}))
     assert story.states == [OUT, MemberState.STOPPING]
 
 
 def test__drained__foreign_process__is_let_be() -> None:
     story = Story().exited()
-    story.fact(1, StrangerFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.SERVING)
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.SERVING)
     assert (story.fact(1, BY_HAND).states, story.kinds) == ([OUT], [DeregisterMember, WatchIdle])
 
 
 def test__drained__supervisor_is_replaced__is_withdrawn_again_and_watched() -> None:
     story = drained().idle()
-    resumed, effects = group.resume(story.group, ["W/1"], story.now, RULES, 0.5)
+    resumed, effects = group.resume_group(story.group, ["W/1"], story.now, RULES, 0.5)
     assert resumed.members["W/1"].idle_watched
     assert [type(effect) for effect in effects] == [DeregisterMember, StartProbe, WatchIdle]
 
 
 def test__drained__serves_not_in_the_eyes_of_those_who_depend_on_it() -> None:
-    assert Condition.SERVING not in cluster.report_of(drained().group).reached
-    assert Condition.SERVING in cluster.report_of(drained().feed(MemberFact(member_id="W/1", fact=BACK)).group).reached
+    assert Condition.SERVING not in cluster.build_agent_report(drained().group).met_conditions
+    assert (
+        Condition.SERVING
+        in cluster.build_agent_report(
+            drained().feed(MemberFactReported(member_id="W/1", fact=BACK)).group
+        ).met_conditions
+    )

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.core.member.last_error import error_in
+from quaestor_actors.core.member.last_error import find_error_line
 
 PYTHON = {
     "a missing module": (
@@ -261,12 +261,12 @@ request 21 served
 @pytest.mark.parametrize("what", [*PYTHON, *OTHER_LANGUAGES, *LOGS])
 def test__error__is_the_line_that_names_it(what: str) -> None:
     output, error = {**PYTHON, **OTHER_LANGUAGES, **LOGS}[what]
-    assert error_in(output.split("\n")) == error
+    assert find_error_line(output.split("\n")) == error
 
 
 @pytest.mark.parametrize("what", SILENT)
 def test__no_error_at_the_end__names_none(what: str) -> None:
-    assert error_in(SILENT[what].split("\n")) == ""
+    assert find_error_line(SILENT[what].split("\n")) == ""
 
 
 @pytest.mark.parametrize(
@@ -287,7 +287,7 @@ def test__no_error_at_the_end__names_none(what: str) -> None:
 def test__python_of_this_machine__says_so(program: str, error: str) -> None:
     run = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert run.returncode != 0
-    assert error_in((run.stdout + run.stderr).split("\n")) == error
+    assert find_error_line((run.stdout + run.stderr).split("\n")) == error
 
 
 PIECES = st.sampled_from(
@@ -328,6 +328,6 @@ PIECES = st.sampled_from(
 def test__anything__is_read_quickly(pieces: list[str], times: int) -> None:
     output = ("".join(pieces) * times)[: 32 << 10]
     began = time.thread_time()
-    found = error_in(output.split("\n"))
+    found = find_error_line(output.split("\n"))
     assert time.thread_time() - began < 0.5
     assert len(found) <= len(output)

@@ -7,34 +7,34 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.member import lifecycle
-from quaestor_actors.core.member.lifecycle import KILL_AGAIN_S
+from quaestor_actors.core.member.lifecycle import KILL_RETRY_S
 from quaestor_actors.core.member.state import (
-    Admitted,
+    AgentNotice,
     DeadlinePassed,
     DeregisterMember,
     Effect,
-    EndRemains,
+    EndOrphans,
     Fact,
+    ForeignProcessFound,
     Health,
     HealthReported,
-    Kill,
-    Member,
+    KillProcess,
     MemberRules,
     MemberState,
-    Notice,
     ProcessExited,
+    ProcessSpawned,
     RegisterMember,
     ReplaceRequested,
     RulesChanged,
-    Spawn,
-    Spawned,
     SpawnFailed,
+    SpawnProcess,
+    StartAdmitted,
     StartProbe,
     StartRequested,
     StopProbe,
     StopRequested,
-    StrangerFound,
-    Terminate,
+    SupervisedMember,
+    TerminateProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff
@@ -57,20 +57,20 @@ class Story:
 
     def __init__(self, rules: MemberRules = RULES) -> None:
         self.rules = rules
-        self.member = Member(member_id=NAME)
+        self.member = SupervisedMember(member_id=NAME)
         self.now = 100.0
-        self.effects: tuple[Effect | Notice, ...] = ()
+        self.effects: tuple[Effect | AgentNotice, ...] = ()
 
     def feed(self, fact: Fact, *, after_s: float = 0.0) -> Story:
         self.now += after_s
         self.effects = ()
         self.decide(fact)
         if self.member.state is MemberState.PENDING:
-            self.decide(Admitted(fingerprint="f1"))
+            self.decide(StartAdmitted(fingerprint="f1"))
         return self
 
     def decide(self, fact: Fact) -> None:
-        self.member, caused = lifecycle.decide(self.member, fact, self.now, self.rules, 0.5)
+        self.member, caused = lifecycle.decide_member(self.member, fact, self.now, self.rules, 0.5)
         self.effects += caused
 
     def started(self) -> Story:
@@ -80,11 +80,13 @@ class Story:
         return ProcessId(pid=1000 + self.member.incarnation, start_ticks=7)
 
     def spawned(self) -> Story:
-        return self.feed(Spawned(incarnation=self.member.incarnation, process=self.process(), port=5161))
+        return self.feed(ProcessSpawned(incarnation=self.member.incarnation, process=self.process(), port=5161))
 
     def found(self, process: ProcessId | None = None) -> Story:
         self.started()
-        return self.feed(StrangerFound(incarnation=self.member.incarnation, process=process, port=5161, holder=HOLDER))
+        return self.feed(
+            ForeignProcessFound(incarnation=self.member.incarnation, process=process, port=5161, holder=HOLDER)
+        )
 
     def health(self, health: Health, *, after_s: float = 0.0) -> Story:
         fact = HealthReported(incarnation=self.member.incarnation, health=health, detail=health.value)
@@ -104,7 +106,7 @@ class Story:
         return self.member.state
 
     @property
-    def kinds(self) -> list[type[Effect | Notice]]:
+    def kinds(self) -> list[type[Effect | AgentNotice]]:
         return [type(effect) for effect in self.effects]
 
 
@@ -112,8 +114,8 @@ class Story:
 
 
 def test__start__stopped__becomes_pending() -> None:
-    member = Member(member_id=NAME, state=MemberState.STOPPED, wanted=False)
-    pending, effects = lifecycle.decide(member, StartRequested(reason="by hand"), 1.0, RULES, 0.5)
+    member = SupervisedMember(member_id=NAME, state=MemberState.STOPPED, wanted=False)
+    pending, effects = lifecycle.decide_member(member, StartRequested(reason="by hand"), 1.0, RULES, 0.5)
     assert (pending.state, pending.reason, pending.wanted, effects) == (MemberState.PENDING, "by hand", True, ())
 
 
@@ -122,18 +124,18 @@ def test__admitted__pending__spawns_with_a_deadline() -> None:
     assert story.state is MemberState.STARTING
     assert story.member.deadline == 108.0
     assert story.member.fingerprint == "f1"
-    assert story.effects == (Spawn(member_id=NAME, incarnation=1),)
+    assert story.effects == (SpawnProcess(member_id=NAME, incarnation=1),)
 
 
 @pytest.mark.parametrize("state", sorted(set(MemberState) - {MemberState.PENDING}))
 def test__admitted__not_pending__changes_nothing(state: MemberState) -> None:
-    member = Member(member_id=NAME, state=state)
-    assert lifecycle.decide(member, Admitted(), 1.0, RULES, 0.5) == (member, ())
+    member = SupervisedMember(member_id=NAME, state=state)
+    assert lifecycle.decide_member(member, StartAdmitted(), 1.0, RULES, 0.5) == (member, ())
 
 
 def test__admitted__pending_and_not_wanted__changes_nothing() -> None:
-    member = Member(member_id=NAME, wanted=False)
-    assert lifecycle.decide(member, Admitted(), 1.0, RULES, 0.5) == (member, ())
+    member = SupervisedMember(member_id=NAME, wanted=False)
+    assert lifecycle.decide_member(member, StartAdmitted(), 1.0, RULES, 0.5) == (member, ())
 
 
 def test__spawned__starting__is_probed_and_not_yet_registered() -> None:
@@ -149,14 +151,14 @@ def test__serving_verdict__starting__registers() -> None:
 
 
 def test__spawned__not_probed__serves_without_a_check() -> None:
-    story = Story(replace(RULES, probed=False)).started().spawned()
+    story = Story(replace(RULES, has_health_check=False)).started().spawned()
     assert story.state is MemberState.SERVING
     assert story.effects == (RegisterMember(member_id=NAME, incarnation=1, port=5161),)
 
 
 @pytest.mark.parametrize("story", [Story().started().spawned(), Story().serving().health(Health.UNREACHABLE)])
 def test__rules_changed__up_and_no_longer_probed__serves(story: Story) -> None:
-    story.rules = replace(RULES, probed=False)
+    story.rules = replace(RULES, has_health_check=False)
     assert story.feed(RulesChanged()).state is MemberState.SERVING
 
 
@@ -164,7 +166,7 @@ def test__deadline__starting__stops_the_process_politely_and_names_the_last_chec
     story = Story().started().spawned().health(Health.NOT_SERVING)
     assert story.state is MemberState.STARTING
     assert story.time(8).state is MemberState.STOPPING
-    assert Terminate(member_id=NAME, process=story.process()) in story.effects
+    assert TerminateProcess(member_id=NAME, process=story.process()) in story.effects
     assert story.member.reason == "not_serving; did not serve within 8 s"
 
 
@@ -188,7 +190,7 @@ def test__start__while_it_runs__changes_nothing() -> None:
 def test__unhealthy__serving__is_stopped_and_replaced(verdict: Health) -> None:
     story = Story().serving().health(verdict)
     assert story.state is MemberState.STOPPING
-    assert story.kinds == [DeregisterMember, StopProbe, Terminate]
+    assert story.kinds == [DeregisterMember, StopProbe, TerminateProcess]
     assert story.exited().state is MemberState.STARTING
     assert story.member.reason == f"{verdict.value}; unhealthy; killed by SIGKILL; restarted"
 
@@ -252,9 +254,9 @@ def test__failure_threshold__unreachable__is_judged_at_the_deadline() -> None:
 
 def test__stop__serving__asks_politely_then_kills_at_the_deadline_and_again() -> None:
     story = Story().serving().feed(StopRequested())
-    assert story.kinds == [DeregisterMember, StopProbe, Terminate]
-    assert story.time(45).kinds == [Kill]
-    assert story.time(KILL_AGAIN_S).kinds == [Kill]
+    assert story.kinds == [DeregisterMember, StopProbe, TerminateProcess]
+    assert story.time(45).kinds == [KillProcess]
+    assert story.time(KILL_RETRY_S).kinds == [KillProcess]
     assert story.exited().state is MemberState.STOPPED
     assert story.member.reason == "stop requested; killed by SIGKILL"
 
@@ -263,18 +265,18 @@ def test__stop__serving__asks_politely_then_kills_at_the_deadline_and_again() ->
 def test__stop__forced_or_without_grace__kills_at_once(shutdown_deadline_s: float) -> None:
     story = Story(replace(RULES, shutdown_deadline_s=shutdown_deadline_s)).serving()
     story.feed(StopRequested(force=shutdown_deadline_s > 0))
-    assert story.kinds == [DeregisterMember, StopProbe, Kill]
+    assert story.kinds == [DeregisterMember, StopProbe, KillProcess]
 
 
 def test__force__while_stopping__kills_at_once() -> None:
     story = Story().serving().feed(StopRequested()).feed(StopRequested(force=True))
-    assert story.kinds == [Kill]
+    assert story.kinds == [KillProcess]
 
 
 @pytest.mark.parametrize("force", [False, True])
 def test__stop__overtakes_the_spawn__process_is_ended_when_it_appears(force: bool) -> None:  # noqa: FBT001 - by name
     story = Story().started().feed(StopRequested(force=force)).spawned()
-    assert story.kinds == [Kill if force else Terminate]
+    assert story.kinds == [KillProcess if force else TerminateProcess]
     assert story.exited().state is MemberState.STOPPED
 
 
@@ -297,23 +299,23 @@ def test__start__while_stopping__the_new_process_has_the_newer_reason() -> None:
 def test__stop__backing_off_or_pending__rests_at_once() -> None:
     story = Story().serving().exited().spawned().exited().feed(StopRequested())
     assert (story.state, story.member.deadline) == (MemberState.STOPPED, None)
-    assert story.effects == (EndRemains(member_id="Worker/1"),)
+    assert story.effects == (EndOrphans(member_id="Worker/1"),)
 
 
 def daemonised(story: Story, *, after_s: float = 0.1) -> Story:
     incarnation = story.member.incarnation
-    fact = ProcessExited(incarnation=incarnation, reason="exited with code 0", normal=True, left="pid 7")
+    fact = ProcessExited(incarnation=incarnation, reason="exited with code 0", is_normal=True, leftover_process="pid 7")
     return story.feed(fact, after_s=after_s)
 
 
 @pytest.mark.parametrize("probed", [True, False])
 def test__daemon__is_named_as_one__ended__and_given_up_at_last(probed: bool) -> None:  # noqa: FBT001 - by name
-    story = Story(replace(RULES, probed=probed)).started()
+    story = Story(replace(RULES, has_health_check=probed)).started()
     for _ in range(RULES.startup_retries):
         if story.state is MemberState.BACKING_OFF:
             story.time(after_s=10.0)
         daemonised(story.spawned())
-        assert EndRemains(member_id=NAME) in story.effects
+        assert EndOrphans(member_id=NAME) in story.effects
     assert story.state is MemberState.FAILED
     why = "exited with code 0, and left pid 7 running: it has to stay in the foreground; given up after "
     assert story.member.reason.startswith(why)
@@ -321,13 +323,13 @@ def test__daemon__is_named_as_one__ended__and_given_up_at_last(probed: bool) -> 
 
 def test__long_life__ends_in_order_and_leaves_jobs__they_go_on() -> None:
     story = daemonised(Story().serving(), after_s=3600.0)
-    assert EndRemains(member_id=NAME) not in story.effects
+    assert EndOrphans(member_id=NAME) not in story.effects
     assert story.member.reason == "exited with code 0; restarted"
 
 
 def test__stop__because_the_agent_gave_up__ends_failed() -> None:
     story = Story().serving()
-    story.feed(StopRequested(reason="agent given up: why", afterwards=MemberState.FAILED)).exited()
+    story.feed(StopRequested(reason="agent given up: why", final_state=MemberState.FAILED)).exited()
     assert story.state is MemberState.FAILED
     assert story.member.reason.startswith("agent given up: why")
 
@@ -340,7 +342,7 @@ def test__stopped_member__late_facts__stays_stopped() -> None:
 
 def test__replace__serving__ends_in_order_and_starts_without_a_failure() -> None:
     story = Story().serving().feed(ReplaceRequested(reason="its configuration changed"))
-    assert story.kinds == [DeregisterMember, StopProbe, Terminate]
+    assert story.kinds == [DeregisterMember, StopProbe, TerminateProcess]
     story.exited()
     assert (story.state, story.member.failures) == (MemberState.STARTING, 0)
     assert story.member.reason == "its configuration changed"
@@ -348,8 +350,8 @@ def test__replace__serving__ends_in_order_and_starts_without_a_failure() -> None
 
 @pytest.mark.parametrize("ended", [MemberState.STOPPED, MemberState.FAILED, MemberState.BACKING_OFF])
 def test__replace__without_a_process__changes_nothing(ended: MemberState) -> None:
-    member = Member(member_id=NAME, state=ended)
-    assert lifecycle.decide(member, ReplaceRequested(reason="x"), 1.0, RULES, 0.5) == (member, ())
+    member = SupervisedMember(member_id=NAME, state=ended)
+    assert lifecycle.decide_member(member, ReplaceRequested(reason="x"), 1.0, RULES, 0.5) == (member, ())
 
 
 # Foreign processes
@@ -380,7 +382,7 @@ def test__found__never_answers__names_the_holder_at_the_deadline() -> None:
 
 
 def test__found__not_probed__is_an_error_that_names_the_holder() -> None:
-    story = Story(replace(RULES, probed=False, startup_retries=1)).found()
+    story = Story(replace(RULES, has_health_check=False, startup_retries=1)).found()
     assert story.state is MemberState.FAILED
     assert story.member.reason.startswith(f"port 5161 is taken by {HOLDER}; given up after ")
 
@@ -400,7 +402,7 @@ FOREIGN = ProcessId(pid=77, start_ticks=1)
 )
 def test__foreign__whatever_ends_it__is_never_signalled(process: ProcessId | None, fact: Fact) -> None:
     story = Story(replace(RULES, drain_s=10)).found(process).health(Health.SERVING).feed(fact)
-    assert not {Terminate, Kill} & set(story.kinds)
+    assert not {TerminateProcess, KillProcess} & set(story.kinds)
     assert story.kinds[:2] == [DeregisterMember, StopProbe]
     assert not story.member.foreign
 
@@ -413,10 +415,10 @@ def test__foreign__stopped__its_process_goes_on_and_the_reason_says_so() -> None
 
 def test__foreign__its_process_ends__a_new_process_is_started() -> None:
     story = Story().found(FOREIGN).health(Health.SERVING).exited()
-    assert story.effects[-1] == Spawn(member_id=NAME, incarnation=2)
+    assert story.effects[-1] == SpawnProcess(member_id=NAME, incarnation=2)
 
 
 def test__foreign__while_stopping__is_let_go() -> None:
     story = Story().started().feed(StopRequested())
-    story.feed(StrangerFound(incarnation=1, process=FOREIGN, port=5161, holder=HOLDER))
+    story.feed(ForeignProcessFound(incarnation=1, process=FOREIGN, port=5161, holder=HOLDER))
     assert (story.state, story.member.process) == (MemberState.STOPPED, None)

@@ -9,8 +9,8 @@ from support.profiles import examples
 
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
-    LIVE,
-    Admitted,
+    LIVE_STATES,
+    AgentNotice,
     BecameIdle,
     DeadlinePassed,
     DeregisterMember,
@@ -18,18 +18,18 @@ from quaestor_actors.core.member.state import (
     Fact,
     Health,
     HealthReported,
-    Member,
     MemberRules,
     MemberState,
-    Notice,
     ProcessExited,
+    ProcessSpawned,
     RegisterMember,
     ReplaceRequested,
-    Spawn,
-    Spawned,
     SpawnFailed,
+    SpawnProcess,
+    StartAdmitted,
     StartRequested,
     StopRequested,
+    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 
@@ -42,20 +42,20 @@ class MemberMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.member = Member(member_id="Worker/1")
+        self.member = SupervisedMember(member_id="Worker/1")
         self.now = 0.0
         self.live: set[int] = set()
         self.registered: set[int] = set()
         self.unanswered: list[int] = []
 
     def feed(self, fact: Fact) -> None:
-        self.member, effects = lifecycle.decide(self.member, fact, self.now, RULES, 0.5)
+        self.member, effects = lifecycle.decide_member(self.member, fact, self.now, RULES, 0.5)
         self.perform(effects)
 
-    def perform(self, effects: tuple[Effect | Notice, ...]) -> None:
+    def perform(self, effects: tuple[Effect | AgentNotice, ...]) -> None:
         for effect in effects:
             match effect:
-                case Spawn():
+                case SpawnProcess():
                     assert not self.live, "a second process while one lives"
                     self.live.add(effect.incarnation)
                     self.unanswered.append(effect.incarnation)
@@ -68,7 +68,7 @@ class MemberMachine(RuleBasedStateMachine):
 
     @rule()
     def admit(self) -> None:
-        self.feed(Admitted(fingerprint="f1"))
+        self.feed(StartAdmitted(fingerprint="f1"))
 
     @rule()
     def replaced(self) -> None:
@@ -92,7 +92,7 @@ class MemberMachine(RuleBasedStateMachine):
         incarnation = self.unanswered.pop(0)
         if works:
             process = ProcessId(pid=1000 + incarnation, start_ticks=1)
-            self.feed(Spawned(incarnation=incarnation, process=process, port=5161))
+            self.feed(ProcessSpawned(incarnation=incarnation, process=process, port=5161))
         else:
             self.live.discard(incarnation)
             self.feed(SpawnFailed(incarnation=incarnation, reason="no such file"))
@@ -126,7 +126,9 @@ class MemberMachine(RuleBasedStateMachine):
     @rule()
     def supervisor_dies_and_is_replaced(self) -> None:
         alive = self.member.process is not None and self.member.incarnation in self.live
-        self.member, effects = lifecycle.resume(self.member, alive=alive, now=self.now, rules=RULES, draw=0.5)
+        self.member, effects = lifecycle.resume_member(
+            self.member, is_alive=alive, now=self.now, rules=RULES, random_draw=0.5
+        )
         self.perform(effects)
 
     @invariant()
@@ -135,7 +137,7 @@ class MemberMachine(RuleBasedStateMachine):
 
     @invariant()
     def every_waiting_state_has_a_deadline(self) -> None:
-        waiting = {*LIVE, MemberState.BACKING_OFF} - {MemberState.SERVING}
+        waiting = {*LIVE_STATES, MemberState.BACKING_OFF} - {MemberState.SERVING}
         assert (self.member.state not in waiting) or self.member.deadline is not None
 
     @invariant()

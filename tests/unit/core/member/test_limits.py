@@ -8,17 +8,23 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.diagnosis.limit_rights import Rights, descendants, obstacle
-from quaestor_actors.core.diagnosis.remedies import remedy
-from quaestor_actors.core.member.limits import Controller, Limits, group_name, kill_reason, limits_in
+from quaestor_actors.core.diagnosis.limit_rights import CgroupRights, find_descendants, find_limit_obstacle
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy
+from quaestor_actors.core.member.limits import (
+    CgroupController,
+    CgroupLimits,
+    build_cgroup_name,
+    explain_oom_kill,
+    parse_cgroup_name,
+)
 
-LIMITS = Limits.of(100_000_000, 0.25)
-SERVICE = Rights(
+LIMITS = CgroupLimits.from_spec_values(100_000_000, 0.25)
+SERVICE = CgroupRights(
     home=PurePath("/sys/fs/cgroup/system.slice/shop.service"),
-    offered=frozenset({"cpu", "memory"}),
+    available_controllers=frozenset({"cpu", "memory"}),
     has_systemd=True,
     is_delegated=True,
-    is_unit_own=True,
+    is_main_process=True,
     is_writable=True,
 )
 OF_USER = {
@@ -29,30 +35,30 @@ PLAIN = {"has_systemd": False, "is_delegated": False, "home": PurePath("/cg/my s
 
 
 def test__limits__are_in_the_units_of_the_kernel() -> None:
-    assert LIMITS.files(Controller.CPU) == {"cpu.max": "25000 100000"}
-    assert LIMITS.files(Controller.MEMORY)["memory.max"] == "100000000"
-    assert Limits.of(None, 1.5).controllers == (Controller.CPU,)
+    assert LIMITS.build_control_files(CgroupController.CPU) == {"cpu.max": "25000 100000"}
+    assert LIMITS.build_control_files(CgroupController.MEMORY)["memory.max"] == "100000000"
+    assert CgroupLimits.from_spec_values(None, 1.5).controllers == (CgroupController.CPU,)
 
 
 @pytest.mark.parametrize("member", ["Worker/1", "a b-m1-c2/../ü\n/2", "x" * 300 + "/3"], ids=["plain", "odd", "long"])
 def test__name_of_a_group__is_a_file_name__and_has_the_limits_for_its_own_cluster(member: str) -> None:
-    name = group_name(LIMITS, cluster="/run/a", member=member, mark="1")
+    name = build_cgroup_name(LIMITS, cluster="/run/a", member=member, environment_tag="1")
     assert PurePath(name).name == name
     assert len(name.encode()) <= 255
-    assert limits_in(name, cluster="/run/a") == LIMITS
-    assert limits_in(name, cluster="/run/b") is None
-    assert name != group_name(LIMITS, cluster="/run/a", member=member, mark="2")
+    assert parse_cgroup_name(name, cluster="/run/a") == LIMITS
+    assert parse_cgroup_name(name, cluster="/run/b") is None
+    assert name != build_cgroup_name(LIMITS, cluster="/run/a", member=member, environment_tag="2")
 
 
 def test__kill_at_the_limit__names_the_key__also_in_the_remedy() -> None:
-    reason = kill_reason(LIMITS, "max 40\noom 1\noom_kill 3\noom_group_kill 1\n")
+    reason = explain_oom_kill(LIMITS, "max 40\noom 1\noom_kill 3\noom_group_kill 1\n")
     assert reason == "killed for memory at 100 MB: it has reached its memoryLimitMegabytes"
-    assert remedy(reason, "Shop").startswith("raise `memoryLimitMegabytes` of Shop")
+    assert suggest_remedy(reason, "Shop").startswith("raise `memoryLimitMegabytes` of Shop")
 
 
 @pytest.mark.parametrize("events", ["", "max 9\noom 0\noom_kill 1\n", "oom 1\noom_kill 0\n"])
 def test__other_end__such_as_a_kill_by_a_full_machine__is_not_blamed_on_the_limit(events: str) -> None:
-    assert kill_reason(LIMITS, events) is None
+    assert explain_oom_kill(LIMITS, events) is None
 
 
 @pytest.mark.parametrize(
@@ -75,18 +81,18 @@ def test__other_end__such_as_a_kill_by_a_full_machine__is_not_blamed_on_the_limi
     ],
 )
 def test__missing_right__is_named_with_what_to_grant(facts: dict[str, Any], cause: str, grant: str) -> None:
-    found = obstacle(replace(SERVICE, **facts), Controller.CPU)
+    found = find_limit_obstacle(replace(SERVICE, **facts), CgroupController.CPU)
     assert found is not None
     assert cause in found.cause
     assert grant in found.remedy
 
 
 def test__one_missing_controller__does_not_prevent_the_other_limit() -> None:
-    rights = replace(SERVICE, in_v1=frozenset({"cpu"}), offered=frozenset({"memory"}))
-    assert obstacle(rights, Controller.MEMORY) is None
+    rights = replace(SERVICE, v1_controllers=frozenset({"cpu"}), available_controllers=frozenset({"memory"}))
+    assert find_limit_obstacle(rights, CgroupController.MEMORY) is None
 
 
 def test__processes_of_the_cluster__do_not_include_its_shell_or_that_shells_other_children() -> None:
     shell, launcher = 10, 20
     parents = {shell: 1, 11: shell, launcher: shell, 5: 21, 21: launcher}
-    assert descendants(parents, {launcher, 99}) == {launcher, 21, 5}
+    assert find_descendants(parents, {launcher, 99}) == {launcher, 21, 5}

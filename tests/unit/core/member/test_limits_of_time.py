@@ -5,8 +5,15 @@ from __future__ import annotations
 from types import MappingProxyType
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import DeadlinesDue, Group, MemberFact
-from quaestor_actors.core.member.state import Health, HealthReported, Member, MemberRules, MemberState, ProcessExited
+from quaestor_actors.core.agent.state import AgentState, DeadlinesDue, MemberFactReported
+from quaestor_actors.core.member.state import (
+    Health,
+    HealthReported,
+    MemberRules,
+    MemberState,
+    ProcessExited,
+    SupervisedMember,
+)
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity
 
@@ -15,12 +22,12 @@ RULES = MemberRules(backoff=Backoff(initial_s=0.5, jitter=0.0, stable_s=30.0))
 
 def test__restart__counts_until_the_period_is_over() -> None:
     intensity = Intensity(limit=1, period_s=60.0)
-    assert intensity.recent((100.0,), 159.9) == (100.0,)
-    assert intensity.recent((100.0,), 160.0) == ()
+    assert intensity.filter_recent((100.0,), 159.9) == (100.0,)
+    assert intensity.filter_recent((100.0,), 160.0) == ()
 
 
 def test__member_that_served_for_the_stable_time_and_then_fell_ill__fails_for_the_first_time() -> None:
-    serving = Member(
+    serving = SupervisedMember(
         member_id="W/1",
         state=MemberState.SERVING,
         since=0.0,
@@ -30,11 +37,13 @@ def test__member_that_served_for_the_stable_time_and_then_fell_ill__fails_for_th
         port=5161,
         deadline=30.0,
     )
-    state = Group(members=MappingProxyType({"W/1": serving}), configured=MappingProxyType({"W/1": ""}))
-    state, _ = group.decide(state, [DeadlinesDue()], 30.0, RULES, 0.5)
+    state = AgentState(
+        members=MappingProxyType({"W/1": serving}), configured_fingerprints=MappingProxyType({"W/1": ""})
+    )
+    state, _ = group.decide_group(state, [DeadlinesDue()], 30.0, RULES, 0.5)
     lost = HealthReported(incarnation=4, health=Health.UNREACHABLE, detail="no connection")
-    state, _ = group.decide(state, [MemberFact(member_id="W/1", fact=lost)], 31.0, RULES, 0.5)
+    state, _ = group.decide_group(state, [MemberFactReported(member_id="W/1", fact=lost)], 31.0, RULES, 0.5)
     assert state.members["W/1"].state is MemberState.DEGRADED
     ended = ProcessExited(incarnation=4, reason="killed by SIGKILL")
-    state, _ = group.decide(state, [MemberFact(member_id="W/1", fact=ended)], 31.1, RULES, 0.5)
+    state, _ = group.decide_group(state, [MemberFactReported(member_id="W/1", fact=ended)], 31.1, RULES, 0.5)
     assert state.members["W/1"].failures == 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from opentelemetry.sdk.resources import OTELResourceDetector
 
-from quaestor_actors.core.member.telemetry import EXCLUDED_VARIABLE, named_variables, without_names
+from quaestor_actors.core.member.telemetry import EXCLUDED_VARIABLE, build_telemetry_variables, strip_member_attributes
 
 MARK = "/run/user/7/quaestor/größe, 1=2/agents/Order Worker.json Order Worker/2 7 5161"
 NAMED = {
@@ -19,7 +19,7 @@ NAMED = {
 
 
 def named(environment: dict[str, str]) -> dict[str, str]:
-    return {**environment, **named_variables(environment, MARK, host="a1", instance="one")}
+    return {**environment, **build_telemetry_variables(environment, MARK, host="a1", instance="one")}
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test__services_of_the_cluster__are_excluded_beside_those_of_the_user() -> No
 
 def test__cluster_that_a_member_has_launched__does_not_have_its_name() -> None:
     users_own = {"OTEL_RESOURCE_ATTRIBUTES": "deployment.environment=test", "PATH": "/bin"}
-    assert users_own.items() <= without_names(named(users_own)).items()
-    assert without_names(named({})).keys() == {EXCLUDED_VARIABLE}
+    assert users_own.items() <= strip_member_attributes(named(users_own)).items()
+    assert strip_member_attributes(named({})).keys() == {EXCLUDED_VARIABLE}
     users_own = {"OTEL_RESOURCE_ATTRIBUTES": "service.namespace=shop", "OTEL_SERVICE_NAME": "shop"}
-    assert without_names(users_own) == users_own
+    assert strip_member_attributes(users_own) == users_own

@@ -8,22 +8,22 @@ from unit.core.coordination_world import Store
 from unit.core.simulated_store import SimStore
 
 from quaestor_actors.core.peers import keys, session
-from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.session_state import Event, Joining, ProcessEnded, Request, SessionRules
+from quaestor_actors.core.peers.peer import PeerRecord
+from quaestor_actors.core.peers.session_state import Event, JoinRequested, PeerProcessEnded, Request, SessionRules
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Deleted, KeyValue, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
-    Checked,
     CheckKeys,
     ClockAdvanced,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
     LeaseHeld,
-    ListAll,
-    Listed,
+    ListAllKeys,
     StoreChanged,
-    Watched,
     WatchKeys,
 )
 
@@ -44,15 +44,15 @@ class ManyPeers:
         self.now, self.watch = 0.0, 0
         self.told: Counter[str] = Counter()
         """How many effects of each kind there were."""
-        self.state = session.create(now=self.now)
+        self.state = session.create_session(now=self.now)
         self.on(ClockAdvanced())
 
     def join(self, number: int, group: str) -> None:
-        peer = Peer(identifier=f"m{number}", boot="b", process=ProcessId(pid=number, start_ticks=1))
-        self.on(Joining(number=number, group=group, peer=peer))
+        peer = PeerRecord(identifier=f"m{number}", boot="b", process=ProcessId(pid=number, start_ticks=1))
+        self.on(JoinRequested(number=number, group=group, peer=peer))
 
     def end(self, number: int) -> None:
-        self.on(ProcessEnded(number=number))
+        self.on(PeerProcessEnded(number=number))
 
     def on(self, event: Event) -> None:
         events = deque([event])
@@ -67,16 +67,16 @@ class ManyPeers:
         match request:
             case GrantLease(ttl_s=ttl_s):
                 return [LeaseHeld(lease=self.store.grant(), ttl_s=ttl_s)]
-            case KeepAlive(lease=lease):
+            case KeepLeaseAlive(lease=lease):
                 return [LeaseHeld(lease=lease, ttl_s=self.rules.ttl_s)]
-            case ListAll(number=number):
-                return [Listed(number=number, listing=self.store.listing(keys.PREFIX))]
+            case ListAllKeys(number=number):
+                return [KeysListed(number=number, listing=self.store.listing(keys.PREFIX))]
             case CheckKeys(number=number):
-                return [Checked(number=number, listing=self.store.listing(keys.PREFIX))]
+                return [KeysChecked(number=number, listing=self.store.listing(keys.PREFIX))]
             case WatchKeys(number=number):
                 self.watch = number
-                return [Watched(number=number, batch=WatchBatch(revision=self.store.revision))]
+                return [KeyChangesReceived(number=number, batch=WatchBatch(revision=self.store.revision))]
             case ChangeStore(number=number):
                 assert self.store.transact(request)
-                changed = StoreChanged(number=number, succeeded=True, revision=self.store.revision)
-                return [changed, Watched(number=self.watch, batch=self.store.history[-1])]
+                changed = StoreChanged(number=number, has_succeeded=True, revision=self.store.revision)
+                return [changed, KeyChangesReceived(number=self.watch, batch=self.store.history[-1])]

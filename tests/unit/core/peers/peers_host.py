@@ -11,23 +11,23 @@ from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys, session
-from quaestor_actors.core.peers.peer import Peer
+from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.session_state import (
-    Altered,
-    Disconnected,
     Effect,
     Event,
-    Forget,
+    ForgetMember,
     GroupChanged,
     HandOverAnswered,
-    HandOverAsked,
-    Heard,
-    Joined,
-    Joining,
-    Leads,
-    LeavingGroup,
-    ProcessEnded,
-    Refused,
+    HandOverRequested,
+    HeartbeatReceived,
+    JoinAccepted,
+    JoinRefused,
+    JoinRequested,
+    LeadershipStatus,
+    LeaveRequested,
+    PeerDisconnected,
+    PeerProcessEnded,
+    PeerUpdated,
     Request,
     SessionRules,
     StopLeading,
@@ -39,19 +39,19 @@ from quaestor_actors.core.store import WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
-    Checked,
     CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
     LeaseFailed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
+    ListAllKeys,
     StoreChanged,
-    Watched,
     WatchKeys,
 )
 
@@ -79,7 +79,7 @@ class Timeline:
         self.life, self.is_paused, self.last_at = 0, False, 0.0
         self.waiting: list[Callable[[], None]] = []
 
-    def after(self, delay_s: float, do: Callable[[], None]) -> None:
+    def wait_for_batches(self, delay_s: float, do: Callable[[], None]) -> None:
         life = self.life
 
         def step() -> None:
@@ -95,9 +95,9 @@ class Timeline:
     def soon(self, do: Callable[[], None]) -> None:
         """Do it after all earlier messages."""
         self.last_at = max(self.last_at, self.world.now + self.world.random.uniform(0, MESSAGE_S))
-        self.after(self.last_at - self.world.now, do)
+        self.wait_for_batches(self.last_at - self.world.now, do)
 
-    def end(self) -> None:
+    def next_batch_number(self) -> None:
         self.life += 1
         self.is_paused, self.waiting = False, []
 
@@ -139,7 +139,7 @@ class Process:
         self.until = 0.0
         self.stopped = 0
         """The last term whose work has ended."""
-        self.timeline.after(host.rules.refresh_s, self._send_alive)
+        self.timeline.wait_for_batches(host.rules.refresh_s, self._send_alive)
 
     def __repr__(self) -> str:
         return f"{self.identifier}@{self.host.name} with token {self.token} until {self.until}"
@@ -154,16 +154,16 @@ class Process:
         if self.has_left:
             return
         if not self.host.has_daemon:
-            self.timeline.after(0.02, self.connect)
+            self.timeline.wait_for_batches(0.02, self.connect)
             return
         self.connection = next(self.host.world.numbers)
         self.host.connections[self.connection] = self
-        self.send(Joining(number=self.connection, group=GROUP, peer=self.peer(), services=self.services))
+        self.send(JoinRequested(number=self.connection, group=GROUP, peer=self.peer(), services=self.services))
 
-    def peer(self) -> Peer:
+    def peer(self) -> PeerRecord:
         machine, boot = self.host.name, self.host.rules.boot
         since = self.host.world.now
-        return Peer(
+        return PeerRecord(
             identifier=self.identifier, standby=self.standby, machine=machine, boot=boot, process=self.id, since=since
         )
 
@@ -177,9 +177,9 @@ class Process:
         if connection != self.connection:
             return
         match effect:
-            case Joined():
+            case JoinAccepted():
                 self.has_joined = True
-            case Leads(token=token, until=until):
+            case LeadershipStatus(token=token, until=until):
                 self.token, self.until = token, until
                 self.last_token = max(token, self.last_token)
                 if token and token == self.stopped:
@@ -187,32 +187,32 @@ class Process:
                     self.send(StoppedLeading(number=connection, token=token))
             case StopLeading(token=token) if token == self.token:
                 work_s = self.host.world.random.uniform(0, WORK_S) if self.work_s is None else self.work_s
-                self.timeline.after(work_s, partial(self._stop, token))
-            case Refused(reason=reason):
+                self.timeline.wait_for_batches(work_s, partial(self._stop, token))
+            case JoinRefused(reason=reason):
                 self.refusals.append(reason)
                 self.lose_connection(connection, after_s=1.0)
-            case Forget():
+            case ForgetMember():
                 self.lose_connection(connection)
 
     def lose_connection(self, number: int, *, after_s: float = 0.0) -> None:
         """Lose the connection, and connect again. The daemon may hear of both in any order."""
         if self.is_alive and number == self.connection != 0:
             self.connection, self.has_joined = 0, False
-            self.timeline.after(after_s, self.connect)
+            self.timeline.wait_for_batches(after_s, self.connect)
             if self.host.connections.pop(number, None):
                 # After all messages that were sent over the connection.
                 delay_s = self.host.world.random.uniform(MESSAGE_S, 4 * MESSAGE_S)
-                self.host.daemon.after(delay_s, partial(self.host.on, Disconnected(number=number)))
+                self.host.daemon.wait_for_batches(delay_s, partial(self.host.on, PeerDisconnected(number=number)))
 
     def change(self, *, standby: bool) -> None:
         if self.is_alive and not self.timeline.is_paused:
             self.standby = standby
-            self.send(Altered(number=self.connection, peer=self.peer()))
+            self.send(PeerUpdated(number=self.connection, peer=self.peer()))
 
     def leave(self) -> None:
         if self.is_alive and not self.timeline.is_paused:
             self.has_left, self.token = True, 0
-            self.send(LeavingGroup(number=self.connection))
+            self.send(LeaveRequested(number=self.connection))
 
     def resign(self, why: str) -> None:
         """End the work of the term without having been asked."""
@@ -223,12 +223,12 @@ class Process:
         """End the process."""
         if self.is_alive:
             self.is_alive = False
-            self.timeline.end()
+            self.timeline.next_batch_number()
             number, host = self.connection, self.host
             host.connections.pop(number, None)
             events = [
-                Disconnected(number=number),
-                *(ProcessEnded(number=each) for each in host.watched.get(self.id, ())),
+                PeerDisconnected(number=number),
+                *(PeerProcessEnded(number=each) for each in host.watched.get(self.id, ())),
             ]
             host.world.random.shuffle(events)
             for event in events:
@@ -246,8 +246,8 @@ class Process:
 
     def _send_alive(self) -> None:
         if self.has_joined:
-            self.send(Heard(number=self.connection))
-        self.timeline.after(self.host.rules.refresh_s / self.host.rate, self._send_alive)
+            self.send(HeartbeatReceived(number=self.connection))
+        self.timeline.wait_for_batches(self.host.rules.refresh_s / self.host.rate, self._send_alive)
 
 
 class Host:
@@ -282,7 +282,7 @@ class Host:
         self.has_daemon, self.wake_number = True, 0
         self.watched: dict[ProcessId, list[int]] = {}
         self.under_way: set[int] = set()
-        self.state = session.create(now=self.clock(), lease=self.saved_lease)
+        self.state = session.create_session(now=self.clock(), lease=self.saved_lease)
         self.on(ClockAdvanced())
 
     # Faults
@@ -292,11 +292,11 @@ class Host:
         if not self.has_daemon:
             return
         self.has_daemon, self.tail = False, None
-        self.daemon.end()
+        self.daemon.next_batch_number()
         connected, self.connections = self.connections, {}
         for number, process in connected.items():
             process.timeline.soon(partial(process.lose_connection, number))
-        self.daemon.after(self.world.random.uniform(0.01, START_S), self._start_daemon)
+        self.daemon.wait_for_batches(self.world.random.uniform(0.01, START_S), self._start_daemon)
 
     def reboot(self) -> None:
         """Lose power, and boot again."""
@@ -304,8 +304,8 @@ class Host:
             if process.host is self:
                 process.kill()
         self.kill_daemon()
-        self.daemon.end()
-        self.daemon.after(self.world.random.uniform(0.5, 2.0), self._boot)
+        self.daemon.next_batch_number()
+        self.daemon.wait_for_batches(self.world.random.uniform(0.5, 2.0), self._boot)
 
     def pause(self) -> None:
         self.daemon.is_paused = True
@@ -323,7 +323,7 @@ class Host:
         if self.tail is not None:
             failed = FollowingFailed(number=self.tail.number, reason="broken")
             self.tail = None
-            self.daemon.after(self.world.random.uniform(0, RPC_S), partial(self.on, failed))
+            self.daemon.wait_for_batches(self.world.random.uniform(0, RPC_S), partial(self.on, failed))
 
     # The daemon
 
@@ -338,10 +338,10 @@ class Host:
         assert self.work[second] <= WORK_PER_S, "too busy"
         for effect in effects:
             self._perform(effect)
-        wake_at = session.next_deadline(self.state, self.rules)
+        wake_at = session.compute_next_deadline(self.state, self.rules)
         assert wake_at > now, "a timer is due again and again"
         self.wake_number += 1
-        self.daemon.after((wake_at - now) / self.rate + 1e-6, partial(self._wake, self.wake_number))
+        self.daemon.wait_for_batches((wake_at - now) / self.rate + 1e-6, partial(self._wake, self.wake_number))
 
     def _wake(self, number: int) -> None:
         if number == self.wake_number:
@@ -352,11 +352,11 @@ class Host:
         match effect:
             case GrantLease(ttl_s=ttl_s):
                 self._ask(lambda: LeaseHeld(lease=store.grant(ttl_s), ttl_s=ttl_s), LeaseFailed(reason="no answer"))
-            case KeepAlive(lease=lease):
+            case KeepLeaseAlive(lease=lease):
                 self._ask(partial(self._keep_alive, lease), LeaseFailed(reason="no answer"))
-            case ListAll(number=number) | CheckKeys(number=number):
-                self.tail = None if isinstance(effect, ListAll) else self.tail
-                answer = Listed if isinstance(effect, ListAll) else Checked
+            case ListAllKeys(number=number) | CheckKeys(number=number):
+                self.tail = None if isinstance(effect, ListAllKeys) else self.tail
+                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysChecked
                 self._ask(partial(self._list, answer, number), FollowingFailed(number=number, reason="no answer"))
             case WatchKeys(number=number):
                 self.tail = None
@@ -366,7 +366,7 @@ class Host:
             case WatchProcess(number=number, process=process):
                 self.watched.setdefault(process, []).append(number)
                 if not any(each.id == process and each.is_alive for each in self.world.processes):
-                    self.daemon.soon(partial(self.on, ProcessEnded(number=number)))
+                    self.daemon.soon(partial(self.on, PeerProcessEnded(number=number)))
             case HandOverAnswered():
                 self.answers.append((effect.kind or effect.to, effect.reason))
             case _ if not isinstance(effect, GroupChanged) and effect.number in self.connections:
@@ -385,9 +385,9 @@ class Host:
             if number in self.under_way:
                 self.under_way.remove(number)
                 is_lost = self.is_cut or world.store.is_away or era != world.era
-                if isinstance(event, Watched) and (is_lost or self.state.revision + 1 < world.store.oldest):
+                if isinstance(event, KeyChangesReceived) and (is_lost or self.state.revision + 1 < world.store.oldest):
                     event = failed
-                elif isinstance(event, Watched) and event.number == self.state.follower.number:
+                elif isinstance(event, KeyChangesReceived) and event.number == self.state.follower.request_number:
                     self.tail = Tail(event.number, self.state.revision + 1)
                 self.on(event)
                 world.spread()
@@ -398,10 +398,10 @@ class Host:
             event = do()
             world.spread()
             if not self.is_cut:
-                self.daemon.after(back_s, partial(answer, event))
+                self.daemon.wait_for_batches(back_s, partial(answer, event))
 
         self.under_way.add(number)
-        self.daemon.after(limit_s, partial(answer, failed))
+        self.daemon.wait_for_batches(limit_s, partial(answer, failed))
         world.after(there_s, take_effect)
 
     def _keep_alive(self, lease: int) -> Event:
@@ -412,19 +412,19 @@ class Host:
             is_held = True
         return LeaseHeld(lease=lease, ttl_s=self.rules.ttl_s) if is_held else LeaseGone(lease=lease)
 
-    def _list(self, answer: type[Listed | Checked], number: int) -> Event:
+    def _list(self, answer: type[KeysListed | KeysChecked], number: int) -> Event:
         return answer(number=number, listing=self.world.store.listing(keys.PREFIX))
 
     def _watch(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.world.store.oldest:
             return FollowingFailed(number=watch.number, reason="compacted")
-        return Watched(number=watch.number, batch=WatchBatch(revision=self.world.store.revision))
+        return KeyChangesReceived(number=watch.number, batch=WatchBatch(revision=self.world.store.revision))
 
     def _transact(self, change: ChangeStore) -> Event:
         succeeded = self.world.store.transact(change)
         if succeeded is None:
             return ChangeFailed(number=change.number, reason="the lease is gone")
-        return StoreChanged(number=change.number, succeeded=succeeded, revision=self.world.store.revision)
+        return StoreChanged(number=change.number, has_succeeded=succeeded, revision=self.world.store.revision)
 
     def hear(self, batch: WatchBatch) -> None:
         """Let the watch deliver a batch, after its earlier ones."""
@@ -434,10 +434,14 @@ class Host:
         if events:
             lag_s = world.random.uniform(0.001, 1.0 if self.is_noisy else 0.01)
             tail.told_at = max(tail.told_at, world.now + lag_s)
-            event: Any = Watched(number=tail.number, batch=WatchBatch(revision=batch.revision, events=events))
-            self.daemon.after(tail.told_at - world.now, lambda: self.on(event) if self.tail is tail else None)
+            event: Any = KeyChangesReceived(
+                number=tail.number, batch=WatchBatch(revision=batch.revision, events=events)
+            )
+            self.daemon.wait_for_batches(
+                tail.told_at - world.now, lambda: self.on(event) if self.tail is tail else None
+            )
 
     def hand_over(self, to: str) -> None:
         """Have an operator ask the leader to hand over."""
-        asked = HandOverAsked(number=0, group=GROUP, to=to, by="an operator")
+        asked = HandOverRequested(number=0, group=GROUP, to=to, by="an operator")
         self.daemon.soon(partial(self.on, asked))

@@ -15,7 +15,7 @@ from unit.core.coordination_world import Store
 from unit.core.peers.peers_host import Host, Process
 
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.peer import decode
+from quaestor_actors.core.peers.peer import decode_peer
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.store import HasRevision, KeyValue
@@ -128,7 +128,7 @@ class World:
     def campaign(self, duration_s: float) -> None:
         """Let another program take part through etcd's own election."""
         lease = self.store.grant()
-        self.store.put(f"{keys.PREFIX}{GROUP}/{keys.Part.LEADER}/{lease:x}", lease=lease)
+        self.store.put(f"{keys.PREFIX}{GROUP}/{keys.GroupKeyKind.LEADER}/{lease:x}", lease=lease)
         self.spread()
 
         def end() -> None:
@@ -164,7 +164,7 @@ class World:
 
     def leader(self) -> KeyValue | None:
         """Return the leader's key."""
-        prefix = f"{keys.PREFIX}{GROUP}/{keys.Part.LEADER}/"
+        prefix = f"{keys.PREFIX}{GROUP}/{keys.GroupKeyKind.LEADER}/"
         found = [each for key, each in self.store.entries.items() if key.startswith(prefix)]
         return min(found, key=lambda each: each.create_revision, default=None)
 
@@ -191,7 +191,7 @@ class World:
     def accepts_write(self, process: Process) -> bool:
         """Return whether etcd accepts a write in the last term of a process."""
         lease = process.host.state.lease
-        key = keys.candidate_key(GROUP, 0 if lease is None else lease.number, process.identifier)
+        key = keys.build_candidate_key(GROUP, 0 if lease is None else lease.number, process.identifier)
         return self.store._holds(HasRevision(key=key, mod_revision=process.last_token))
 
     def converge(self) -> None:
@@ -213,20 +213,22 @@ class World:
         able = [each for each in members if not each.standby]
         assert len(self.believing()) == min(1, len(able)), f"{self.believing()} lead"
         found = {
-            key: each for key, each in self.store.entries.items() if keys.parse(key) or key.startswith("services/")
+            key: each
+            for key, each in self.store.entries.items()
+            if keys.parse_group_key(key) or key.startswith("services/")
         }
-        records = {keys.parse(key): each for key, each in found.items()}
+        records = {keys.parse_group_key(key): each for key, each in found.items()}
         registered = {
-            parsed.name: decode(parsed.name, each.value)
+            parsed.name: decode_peer(parsed.name, each.value)
             for parsed, each in records.items()
-            if parsed is not None and parsed.part is keys.Part.MEMBERS
+            if parsed is not None and parsed.part is keys.GroupKeyKind.MEMBERS
         }
         present = {name: (each.process, each.standby) for name, each in registered.items()}
         assert present == {each.identifier: (each.id, each.standby) for each in members}
-        candidates = [each.value for each in found.values() if f"/{keys.Part.LEADER}/" in each.key]
+        candidates = [each.value for each in found.values() if f"/{keys.GroupKeyKind.LEADER}/" in each.key]
         assert sorted(candidates) == sorted(each.identifier for each in able)
         services = {key for key in found if key.startswith("services/")}
-        assert services == {location_key.key_of(location) for each in members for location in each.services}
+        assert services == {location_key.build_location_key(location) for each in members for location in each.services}
         for host in self.hosts:
-            assert not host.state.trouble, host.state.trouble
-            assert len(host.state.locals) == sum(each.host is host for each in members)
+            assert not host.state.last_error, host.state.last_error
+            assert len(host.state.local_members) == sum(each.host is host for each in members)

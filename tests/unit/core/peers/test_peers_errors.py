@@ -7,10 +7,18 @@ from dataclasses import replace
 import pytest
 from unit.core.peers.many_peers import ManyPeers
 
-from quaestor_actors.core.etcd.space import FULL_REFUSAL
+from quaestor_actors.core.etcd.space import DATABASE_FULL_MESSAGE
 from quaestor_actors.core.peers import session
-from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.session_state import Effect, Event, Joining, Refused, Request, Session, SessionRules
+from quaestor_actors.core.peers.peer import PeerRecord
+from quaestor_actors.core.peers.session_state import (
+    Effect,
+    Event,
+    JoinRefused,
+    JoinRequested,
+    PeersSession,
+    Request,
+    SessionRules,
+)
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Delete, Listing, Put
 from quaestor_actors.core.store_requests import (
@@ -19,56 +27,58 @@ from quaestor_actors.core.store_requests import (
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
+    KeysListed,
     LeaseFailed,
     LeaseHeld,
-    ListAll,
-    Listed,
+    ListAllKeys,
 )
 
 RULES = SessionRules(boot="b")
 DENIED = "etcd refuses the user: permission denied"
 
 
-def joining(number: int) -> Joining:
+def joining(number: int) -> JoinRequested:
     process = ProcessId(pid=number, start_ticks=1)
-    return Joining(number=number, group="shop", peer=Peer(identifier=f"m{number}", boot="b", process=process))
+    return JoinRequested(
+        number=number, group="shop", peer=PeerRecord(identifier=f"m{number}", boot="b", process=process)
+    )
 
 
-def begin() -> tuple[Session, list[Effect]]:
+def begin() -> tuple[PeersSession, list[Effect]]:
     """Return a session with a member that waits for the lease."""
-    state, _ = session.decide(session.create(now=0.0), joining(1), 0.0, RULES)
+    state, _ = session.decide(session.create_session(now=0.0), joining(1), 0.0, RULES)
     return session.decide(state, LeaseHeld(lease=7, ttl_s=5.0), 0.0, RULES)
 
 
 def refusals(effects: list[Effect]) -> list[Effect]:
-    return [effect for effect in effects if isinstance(effect, Refused)]
+    return [effect for effect in effects if isinstance(effect, JoinRefused)]
 
 
-REFUSED = [Refused(number=1, kind="etcd", reason=DENIED)]
+REFUSED = [JoinRefused(number=1, kind="etcd", reason=DENIED)]
 
 
 def test__user_that_etcd_refuses__cannot_join() -> None:
-    state, effects = session.decide(session.create(now=0.0), joining(1), 0.0, RULES)
+    state, effects = session.decide(session.create_session(now=0.0), joining(1), 0.0, RULES)
     assert any(isinstance(effect, GrantLease) for effect in effects)
-    state, effects = session.decide(state, LeaseFailed(reason=DENIED, refused=True), 0.1, RULES)
+    state, effects = session.decide(state, LeaseFailed(reason=DENIED, is_refused=True), 0.1, RULES)
     assert refusals(effects) == REFUSED
-    assert session.next_deadline(state, RULES) == pytest.approx(5.0)
+    assert session.compute_next_deadline(state, RULES) == pytest.approx(5.0)
 
 
 def test__user_that_may_not_read__cannot_join() -> None:
     state, effects = begin()
-    number = next(effect.number for effect in effects if isinstance(effect, ListAll))
-    failed = FollowingFailed(number=number, reason=DENIED, refused=True)
+    number = next(effect.number for effect in effects if isinstance(effect, ListAllKeys))
+    failed = FollowingFailed(number=number, reason=DENIED, is_refused=True)
     assert refusals(session.decide(state, failed, 0.1, RULES)[1]) == REFUSED
 
 
 def test__user_that_may_not_write__cannot_join() -> None:
     state, effects = begin()
-    number = next(effect.number for effect in effects if isinstance(effect, ListAll))
-    listed = Listed(number=number, listing=Listing(revision=1, entries=()))
+    number = next(effect.number for effect in effects if isinstance(effect, ListAllKeys))
+    listed = KeysListed(number=number, listing=Listing(revision=1, entries=()))
     state, effects = session.decide(state, listed, 0.1, RULES)
     change = next(effect.number for effect in effects if isinstance(effect, ChangeStore))
-    failed = ChangeFailed(number=change, reason=DENIED, refused=True)
+    failed = ChangeFailed(number=change, reason=DENIED, is_refused=True)
     assert refusals(session.decide(state, failed, 0.2, RULES)[1]) == REFUSED
 
 
@@ -79,19 +89,19 @@ def test__members__stay_while_etcd_fails_and_the_daemon_tries_less_and_less_ofte
         daemon.join(number, "shop")
     state, now, requests = daemon.state, 0.0, 0
     for _ in range(2000):
-        now = session.next_deadline(state, RULES)
+        now = session.compute_next_deadline(state, RULES)
         if now > 60.0:
             break
         state, effects = session.decide(state, ClockAdvanced(), now, RULES)
         for effect in effects:
-            assert not isinstance(effect, Refused)
+            assert not isinstance(effect, JoinRefused)
             if isinstance(effect, Request):
                 requests += 1
                 state, more = session.decide(state, failure_of(effect, refused=refused), now, RULES)
                 assert not refusals(more)
     assert now > 60.0
     assert requests < (20 if refused else 150)
-    assert len(state.locals) == 0 or state.trouble
+    assert len(state.local_members) == 0 or state.last_error
 
 
 class FullPeers(ManyPeers):
@@ -102,7 +112,7 @@ class FullPeers(ManyPeers):
 
     def _answers(self, request: Request) -> list[Event]:
         if isinstance(request, ChangeStore) and any(isinstance(each, self.refused) for each in request.operations):
-            return [ChangeFailed(number=request.number, reason=f"a:1 {FULL_REFUSAL}: delete data")]
+            return [ChangeFailed(number=request.number, reason=f"a:1 {DATABASE_FULL_MESSAGE}: delete data")]
         return super()._answers(request)
 
 
@@ -115,7 +125,7 @@ def test__leader_ends_while_etcd_is_full__the_next_member_leads() -> None:
     daemon.now += 0.1
     daemon.on(ClockAdvanced())
     assert list(daemon.state.groups["shop"].members) == ["m2"]
-    assert daemon.state.locals[2].token
+    assert daemon.state.local_members[2].token
 
 
 def test__full_etcd_keeps_an_ended_member__its_successor_waits_and_joins_later() -> None:
@@ -134,8 +144,8 @@ def test__full_etcd_keeps_an_ended_member__its_successor_waits_and_joins_later()
 def failure_of(request: Request, *, refused: bool) -> ChangeFailed | FollowingFailed | LeaseFailed:
     match request:
         case ChangeStore(number=number):
-            return ChangeFailed(number=number, reason=DENIED, refused=refused)
-        case ListAll(number=number):
-            return FollowingFailed(number=number, reason=DENIED, refused=refused)
+            return ChangeFailed(number=number, reason=DENIED, is_refused=refused)
+        case ListAllKeys(number=number):
+            return FollowingFailed(number=number, reason=DENIED, is_refused=refused)
         case _:
-            return LeaseFailed(reason=DENIED, refused=refused)
+            return LeaseFailed(reason=DENIED, is_refused=refused)

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.majority import lack_of_majority
-from quaestor_actors.core.peers.host_watch import HostState, WatchedHost, looked
+from quaestor_actors.core.etcd.majority import describe_missing_majority
+from quaestor_actors.core.peers.host_watch import EtcdHostState, WatchedHost, record_host_check
 
-SERVES, LOST, WAITS = HostState.SERVES, HostState.LOST, HostState.WAITS
+SERVES, LOST, WAITS = EtcdHostState.SERVES, EtcdHostState.LOST, EtcdHostState.WAITS
 
 
 def test__a_single_missing_answer_changes_nothing() -> None:
     known = WatchedHost()
     seen = []
     for now, answer in enumerate([SERVES, LOST, SERVES, LOST, LOST, LOST, WAITS, SERVES]):
-        known = looked(known, answer, now)
+        known = record_host_check(known, answer, now)
         seen.append((known.state, known.since))
     assert seen == [
         (SERVES, None),
@@ -39,4 +39,4 @@ def test__a_single_missing_answer_changes_nothing() -> None:
     ],
 )
 def test__without_a_majority__the_missing_hosts_are_named(hosts: int, lost: list[str], text: str) -> None:
-    assert lack_of_majority(hosts, lost) == text
+    assert describe_missing_majority(hosts, lost) == text

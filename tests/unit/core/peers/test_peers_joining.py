@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.peers.joining import UnusableMessageError, checked_metadata, read_join
+from quaestor_actors.core.peers.join_request import UnusableMessageError, parse_join_request, validate_metadata
 
 ANYTHING = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),
@@ -33,17 +33,17 @@ def nested(levels: int) -> dict[str, Any]:
 
 
 def test__join__needs_only_the_name_of_the_group() -> None:
-    request = read_join({"group": "shop"})
+    request = parse_join_request({"group": "shop"})
     assert (request.identifier, request.metadata, request.standby, request.votes) == ("", {}, False, True)
     assert (request.lease_s, request.store, request.services) == (5.0, None, ())
 
 
 def test__join__takes_null_for_a_field_that_is_missing() -> None:
-    assert read_join({"group": "shop"}) == read_join({"group": "shop"} | dict.fromkeys(FIELDS[1:]))
+    assert parse_join_request({"group": "shop"}) == parse_join_request({"group": "shop"} | dict.fromkeys(FIELDS[1:]))
 
 
 def test__join__reads_services_and_etcd() -> None:
-    request = read_join(
+    request = parse_join_request(
         {
             "group": "shop",
             "serves": [{"service": "Greeter", "port": 5161, "tls": True}],
@@ -95,16 +95,16 @@ def test__join__reads_services_and_etcd() -> None:
 )
 def test__join__refuses_what_it_cannot_use_and_says_why(fields: dict[str, Any], reason: str) -> None:
     with pytest.raises(UnusableMessageError) as refusal:
-        read_join({"group": "shop", **fields})
+        parse_join_request({"group": "shop", **fields})
     assert str(refusal.value).startswith(reason)
 
 
 @given(st.dictionaries(st.sampled_from(FIELDS), ANYTHING, max_size=6))
 def test__join__raises_nothing_else_whatever_comes(document: dict[str, Any]) -> None:
     with contextlib.suppress(UnusableMessageError):
-        read_join({"group": "shop", "serves": [document], "etcd": document, **document})
+        parse_join_request({"group": "shop", "serves": [document], "etcd": document, **document})
 
 
 def test__metadata__at_the_limits_can_be_used() -> None:
-    assert checked_metadata(nested(50)) == nested(50)
-    assert len(json.dumps(checked_metadata({"a": "x" * 65_527}))) == 65_536
+    assert validate_metadata(nested(50)) == nested(50)
+    assert len(json.dumps(validate_metadata({"a": "x" * 65_527}))) == 65_536

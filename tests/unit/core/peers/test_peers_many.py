@@ -8,7 +8,7 @@ from types import FrameType
 import pytest
 from unit.core.peers.many_peers import ManyPeers
 
-from quaestor_actors.core.peers.session_state import Heard
+from quaestor_actors.core.peers.session_state import HeartbeatReceived
 
 
 def calls_for_each(members: int, groups: int) -> float:
@@ -24,13 +24,13 @@ def calls_for_each(members: int, groups: int) -> float:
         for number in range(members):
             daemon.join(number, f"group {number % groups}")
         for number in range(members):
-            daemon.on(Heard(number=number))
+            daemon.on(HeartbeatReceived(number=number))
         for number in range(members):
             daemon.end(number)
     finally:
         sys.setprofile(None)
     assert daemon.told["ChangeStore"] == 2 * members
-    assert not daemon.state.locals
+    assert not daemon.state.local_members
     return calls / members
 
 

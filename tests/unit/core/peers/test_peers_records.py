@@ -11,12 +11,19 @@ from hypothesis import strategies as st
 
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.group import LOST, Group, HandOver, applied, hand_over_value, reason_value
-from quaestor_actors.core.peers.keys import Parsed, Part
-from quaestor_actors.core.peers.peer import Peer, decode, encode, to_document
+from quaestor_actors.core.peers.group import (
+    HOST_LOST_REASON,
+    GroupState,
+    HandOverRequest,
+    apply_group_events,
+    encode_end_reason,
+    encode_hand_over,
+)
+from quaestor_actors.core.peers.keys import GroupKey, GroupKeyKind
+from quaestor_actors.core.peers.peer import PeerRecord, decode_peer, encode_peer, to_document
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Deleted, KeyValue
-from quaestor_actors.core.table import Table
+from quaestor_actors.core.table import PersistentMap
 
 names = st.text(min_size=1, max_size=8) | st.text("ab/%25F", min_size=1, max_size=6)
 metadata = st.dictionaries(
@@ -25,7 +32,7 @@ metadata = st.dictionaries(
     max_size=3,
 )
 peers = st.builds(
-    Peer,
+    PeerRecord,
     identifier=names,
     host=st.text(max_size=5),
     port=st.integers(0, 65_535),
@@ -57,50 +64,61 @@ def put(key: str, value: str, revision: int, *, lease: int = 7) -> KeyValue:
 def joined(identifier: str, revision: int, *, lease: int = 7) -> list[KeyValue]:
     """Return the keys of a member that may lead."""
     return [
-        put(keys.member_key("shop", identifier), encode(Peer(identifier=identifier)), revision, lease=lease),
-        put(keys.candidate_key("shop", lease, identifier), identifier, revision, lease=lease),
+        put(
+            keys.build_member_key("shop", identifier),
+            encode_peer(PeerRecord(identifier=identifier)),
+            revision,
+            lease=lease,
+        ),
+        put(keys.build_candidate_key("shop", lease, identifier), identifier, revision, lease=lease),
     ]
 
 
 def left(identifier: str, revision: int, why: str, *, lease: int = 7) -> list[KeyValue | Deleted]:
     return [
-        Deleted(key=keys.member_key("shop", identifier), mod_revision=revision),
-        Deleted(key=keys.candidate_key("shop", lease, identifier), mod_revision=revision),
-        put(keys.why_key("shop"), reason_value(identifier, why), revision),
+        Deleted(key=keys.build_member_key("shop", identifier), mod_revision=revision),
+        Deleted(key=keys.build_candidate_key("shop", lease, identifier), mod_revision=revision),
+        put(keys.build_end_reason_key("shop"), encode_end_reason(identifier, why), revision),
     ]
 
 
 @given(peers)
-def test__member__is_read_as_it_was_written(peer: Peer) -> None:
-    assert decode(peer.identifier, encode(peer)) == peer
+def test__member__is_read_as_it_was_written(peer: PeerRecord) -> None:
+    assert decode_peer(peer.identifier, encode_peer(peer)) == peer
 
 
 @given(peers)
-def test__member__shows_others_neither_its_boot_nor_its_services(peer: Peer) -> None:
+def test__member__shows_others_neither_its_boot_nor_its_services(peer: PeerRecord) -> None:
     shown = {"identifier", "host", "port", "metadata", "standby", "machine", "pid", "since"}
     assert to_document(peer).keys() == shown
 
 
 @given(st.text() | st.dictionaries(st.sampled_from(["port", "metadata", "services", "pid"]), st.text()).map(json.dumps))
 def test__member__with_an_unusable_value_gets_defaults(text: str) -> None:
-    assert decode("a", text) == Peer(identifier="a")
+    assert decode_peer("a", text) == PeerRecord(identifier="a")
 
 
 def test__member__that_another_program_has_nested_without_end_gets_defaults() -> None:
     text = "[" * 100_000
-    assert decode("a", text) == Peer(identifier="a")
-    events = [*joined("a", 3), put(keys.hand_over_key("shop"), text, 4), put(keys.why_key("shop"), text, 5)]
-    assert applied(Group(), events)[0].hand_over is None
+    assert decode_peer("a", text) == PeerRecord(identifier="a")
+    events = [
+        *joined("a", 3),
+        put(keys.build_hand_over_key("shop"), text, 4),
+        put(keys.build_end_reason_key("shop"), text, 5),
+    ]
+    assert apply_group_events(GroupState(), events)[0].hand_over is None
 
 
 @given(names, names)
 def test__keys__are_parsed_as_they_were_made(group: str, identifier: str) -> None:
-    assert keys.parse(keys.member_key(group, identifier)) == Parsed(group, Part.MEMBERS, identifier)
-    candidate = put(keys.candidate_key(group, 255, identifier), identifier, 1, lease=255)
-    assert keys.parse(candidate.key) == Parsed(group, Part.LEADER, f"ff-{identifier}")
-    assert keys.is_of_member(candidate)
-    assert keys.parse(keys.hand_over_key(group)) == Parsed(group, Part.HAND_OVER, "")
-    assert keys.parse(keys.why_key(group)) == Parsed(group, Part.WHY, "")
+    assert keys.parse_group_key(keys.build_member_key(group, identifier)) == GroupKey(
+        group, GroupKeyKind.MEMBERS, identifier
+    )
+    candidate = put(keys.build_candidate_key(group, 255, identifier), identifier, 1, lease=255)
+    assert keys.parse_group_key(candidate.key) == GroupKey(group, GroupKeyKind.LEADER, f"ff-{identifier}")
+    assert keys.is_member_candidate(candidate)
+    assert keys.parse_group_key(keys.build_hand_over_key(group)) == GroupKey(group, GroupKeyKind.HAND_OVER, "")
+    assert keys.parse_group_key(keys.build_end_reason_key(group)) == GroupKey(group, GroupKeyKind.WHY, "")
 
 
 @pytest.mark.parametrize(
@@ -112,68 +130,81 @@ def test__keys__are_parsed_as_they_were_made(group: str, identifier: str) -> Non
         "quaestor/peers/shop/members/%41/",
         "quaestor/peers//members/a",
         "services/shop/members/a",
-        keys.daemon_key(7),
-        keys.value_key("shop", "members/a"),
+        keys.build_daemon_key(7),
+        keys.build_value_key("shop", "members/a"),
     ],
 )
 def test__keys__of_other_things_have_no_group(key: str) -> None:
-    assert keys.parse(key) is None
+    assert keys.parse_group_key(key) is None
 
 
 def test__keys__of_etcds_own_election_belong_to_no_member() -> None:
     # `etcdctl elect quaestor/peers/shop/leader a` writes this.
-    assert not keys.is_of_member(put("quaestor/peers/shop/leader/7", "a", 1))
+    assert not keys.is_member_candidate(put("quaestor/peers/shop/leader/7", "a", 1))
 
 
 def test__group__is_led_by_the_member_that_came_first() -> None:
-    group, change = applied(Group(), [*joined("b", 5), *joined("a", 3)])
+    group, change = apply_group_events(GroupState(), [*joined("b", 5), *joined("a", 3)])
     assert (group.leader and group.leader.value, group.token) == ("a", 3)
-    assert (change.joined, change.has_new_leader, change.why) == ({"a", "b"}, True, "it is the first that may lead")
+    assert (change.joined_identifiers, change.has_new_leader, change.leader_change_reason) == (
+        {"a", "b"},
+        True,
+        "it is the first that may lead",
+    )
 
 
 def test__group__says_why_a_member_left_and_why_the_leader_changed() -> None:
-    group = applied(Group(), [*joined("a", 3), *joined("b", 5)])[0]
-    group, change = applied(group, left("a", 6, "its process has ended (pid 1)"))
-    assert [(peer.identifier, why) for peer, why in change.gone] == [("a", "its process has ended (pid 1)")]
-    assert (group.token, group.why, group.leader_changes) == (5, "a: its process has ended (pid 1)", 2)
+    group = apply_group_events(GroupState(), [*joined("a", 3), *joined("b", 5)])[0]
+    group, change = apply_group_events(group, left("a", 6, "its process has ended (pid 1)"))
+    assert [(peer.identifier, why) for peer, why in change.departed_peers] == [("a", "its process has ended (pid 1)")]
+    assert (group.token, group.leader_change_reason, group.leader_changes) == (5, "a: its process has ended (pid 1)", 2)
 
 
 def test__group__takes_a_member_without_a_reason_for_lost() -> None:
-    group = applied(Group(), joined("a", 3))[0]
-    _, change = applied(group, left("a", 6, "")[:2])
-    assert change.gone == ((Peer(identifier="a"), LOST),)
+    group = apply_group_events(GroupState(), joined("a", 3))[0]
+    _, change = apply_group_events(group, left("a", 6, "")[:2])
+    assert change.departed_peers == ((PeerRecord(identifier="a"), HOST_LOST_REASON),)
 
 
 def test__group__that_was_there_before_has_no_new_leader_for_the_daemon() -> None:
-    group, change = applied(Group(), joined("a", 3), is_first_look=True)
-    assert (group.token, group.leader_changes, group.why, change.why) == (3, 0, "", "")
+    group, change = apply_group_events(GroupState(), joined("a", 3), is_initial_snapshot=True)
+    assert (group.token, group.leader_changes, group.leader_change_reason, change.leader_change_reason) == (
+        3,
+        0,
+        "",
+        "",
+    )
 
 
 def test__group__is_not_touched_by_keys_that_it_knows() -> None:
-    group = applied(Group(), [*joined("a", 3), *joined("b", 5)])[0]
-    after, change = applied(group, [*joined("a", 3), *joined("b", 5)])
-    assert (after, change.changed, change.concerned) == (group, (), ("a",))
+    group = apply_group_events(GroupState(), [*joined("a", 3), *joined("b", 5)])[0]
+    after, change = apply_group_events(group, [*joined("a", 3), *joined("b", 5)])
+    assert (after, change.changed_peers, change.affected_identifiers) == (group, (), ("a",))
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"token": "x", "to": "", "by": ""}', '{"token": null}'])
 def test__group__drops_requests_and_reasons_that_it_cannot_read(text: str) -> None:
-    request = put(keys.hand_over_key("shop"), hand_over_value(HandOver(token=3, to="b", by="me")), 4)
-    group = applied(Group(), [*joined("a", 3), request])[0]
-    assert group.hand_over == HandOver(token=3, to="b", by="me")
-    after = applied(group, [put(keys.hand_over_key("shop"), text, 5), put(keys.why_key("shop"), text, 5)])[0]
+    request = put(
+        keys.build_hand_over_key("shop"), encode_hand_over(HandOverRequest(token=3, next_leader="b", requester="me")), 4
+    )
+    group = apply_group_events(GroupState(), [*joined("a", 3), request])[0]
+    assert group.hand_over == HandOverRequest(token=3, next_leader="b", requester="me")
+    after = apply_group_events(
+        group, [put(keys.build_hand_over_key("shop"), text, 5), put(keys.build_end_reason_key("shop"), text, 5)]
+    )[0]
     assert after.hand_over is None
 
 
 @given(st.lists(st.tuples(st.integers(0, 200), st.none() | st.integers()), max_size=60))
 def test__table__is_like_a_dict_and_its_copies_do_not_change(changes: list[tuple[int, Any]]) -> None:
-    table: Table[int, int] = Table()
+    table: PersistentMap[int, int] = PersistentMap()
     expected: dict[int, int] = {}
     past = []
     for key, value in changes:
         past.append((table, dict(expected)))
         if value is not None:
-            table, expected[key] = table.changed(key, value), value
+            table, expected[key] = table.with_entry(key, value), value
         elif key in expected:
-            table = table.without(key)
+            table = table.with_key_removed(key)
             del expected[key]
     assert all(dict(each) == known and len(each) == len(known) for each, known in [*past, (table, expected)])

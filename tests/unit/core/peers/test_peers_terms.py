@@ -9,7 +9,7 @@ import pytest
 from unit.core.peers.peers_host import Process
 from unit.core.peers.peers_world import World
 
-from quaestor_actors.core.peers.session_state import Heard
+from quaestor_actors.core.peers.session_state import HeartbeatReceived
 
 
 @pytest.fixture
@@ -134,7 +134,7 @@ def test__lease_that_etcd_confirms_at_its_end__gives_no_term_without_its_keys(wo
     world.run(world.store.leases[host.saved_lease][1] - world.now)
     host.is_cut = False
     for _ in range(100):
-        a.send(Heard(number=a.connection))
+        a.send(HeartbeatReceived(number=a.connection))
         world.run(0.01)
     assert world.confirmed_late
     world.run(1.0)
@@ -211,7 +211,7 @@ def test__work_that_ends_by_itself__lets_the_next_member_lead_and_says_why(world
     a.resign("its work has failed")
     world.run(0.1)
     assert world.believing() == [b]
-    assert world.hosts[2].state.groups["shop"].why == "a: its work has failed"
+    assert world.hosts[2].state.groups["shop"].leader_change_reason == "a: its work has failed"
     world.check_served()
 
 
@@ -227,7 +227,7 @@ def test__hand_over__goes_to_the_next_in_line_and_is_answered(world: World) -> N
     world.run(0.3)
     assert world.believing() == [b]
     assert world.hosts[2].answers == [("b", "")]
-    assert world.hosts[2].state.groups["shop"].why == "a: an operator had it hand over"
+    assert world.hosts[2].state.groups["shop"].leader_change_reason == "a: an operator had it hand over"
 
 
 def test__hand_over__to_a_named_member_passes_the_others_by(world: World) -> None:

@@ -11,40 +11,47 @@ from unit.core.simulated_store import NEVER_S, SimStore
 from quaestor_actors.core.follower import FIRST_RETRY_S, REFUSED_RETRY_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry import registrar
-from quaestor_actors.core.registry.location_key import key_of
-from quaestor_actors.core.registry.registrar import REWRITE_S, notify_followers
+from quaestor_actors.core.registry.location_key import build_location_key
+from quaestor_actors.core.registry.registrar import MIN_REWRITE_INTERVAL_S, notify_followers
 from quaestor_actors.core.registry.registrar_state import (
     Effect,
     Event,
+    LogWarning,
     NotifyFollowers,
-    OwnChanged,
-    OwnComplete,
+    OwnRegistrationsChanged,
+    OwnRegistrationsComplete,
     RegistrarRules,
-    Warn,
 )
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, WatchBatch
 from quaestor_actors.core.store_requests import (
-    Checked,
     CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
+    KeyChangesReceived,
+    KeysChecked,
+    KeysListed,
     LeaseFailed,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
-    Watched,
+    ListAllKeys,
+    RevokeLease,
     WatchKeys,
-    Write,
     WriteDone,
     WriteFailed,
+    WriteKeys,
 )
 
 LEASE, FOLLOW, CHECK, WRITE = "lease", "follow", "check", "write"
-KINDS = {GrantLease: LEASE, KeepAlive: LEASE, ListAll: FOLLOW, WatchKeys: FOLLOW, CheckKeys: CHECK, Write: WRITE}
+KINDS = {
+    GrantLease: LEASE,
+    KeepLeaseAlive: LEASE,
+    ListAllKeys: FOLLOW,
+    WatchKeys: FOLLOW,
+    CheckKeys: CHECK,
+    WriteKeys: WRITE,
+}
 
 E = TypeVar("E", bound=Effect)
 
@@ -55,14 +62,14 @@ def at(port: int, *, incarnation: int = 1, service: str = "Worker", use_tls: boo
 
 
 def key_at(port: int) -> str:
-    return key_of(at(port).location)
+    return build_location_key(at(port).location)
 
 
 @dataclass(slots=True)
 class Pending:
     """A request under way: first it takes effect, then it is answered."""
 
-    effect: GrantLease | KeepAlive | ListAll | WatchKeys | CheckKeys | Write
+    effect: GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | CheckKeys | WriteKeys
     answer: Event | None = None
     position: int | None = None
     """The revision that an established watch delivers next."""
@@ -84,7 +91,9 @@ class Host:
         now = self.store.now
         kept_incarnations = self.after.state.kept_incarnations if self.after else {}
         leases = {"lease": self.lease, "former": self.former}
-        self.state = registrar.create(now=now, fallback=self.fallback, kept_incarnations=kept_incarnations, **leases)
+        self.state = registrar.create_registrar(
+            now=now, fallback=self.fallback, kept_incarnations=kept_incarnations, **leases
+        )
         self.own: dict[Location, Registration] = {}
         self.pending: dict[str, Pending] = {}
         self.stale: list[Pending] = []
@@ -107,20 +116,20 @@ class Host:
         self.effects += effects
         for effect in effects:
             self._take(effect)
-        self.wake_at = registrar.next_deadline(self.state, now, self.rules)
+        self.wake_at = registrar.compute_next_deadline(self.state, now, self.rules)
         self._check(now)
         return effects
 
     def add(self, *added: Registration) -> list[Effect]:
         self.own |= {each.location: each for each in added}
-        self.excuses.update(key_of(each.location) for each in added)
-        return self.on(OwnChanged(added=added))
+        self.excuses.update(build_location_key(each.location) for each in added)
+        return self.on(OwnRegistrationsChanged(added_registrations=added))
 
     def remove(self, *removed: Registration) -> list[Effect]:
         for each in removed:
             self.own.pop(each.location, None)
-        self.excuses.update(key_of(each.location) for each in removed)
-        return self.on(OwnChanged(removed=tuple(each.location for each in removed)))
+        self.excuses.update(build_location_key(each.location) for each in removed)
+        return self.on(OwnRegistrationsChanged(removed_locations=tuple(each.location for each in removed)))
 
     def all(self, kind: type[E]) -> list[E]:
         """Return the effects of one kind so far."""
@@ -132,17 +141,17 @@ class Host:
 
     def _take(self, effect: Effect) -> None:
         match effect:
-            case GrantLease() | KeepAlive() | ListAll() | WatchKeys() | CheckKeys() | Write():
+            case GrantLease() | KeepLeaseAlive() | ListAllKeys() | WatchKeys() | CheckKeys() | WriteKeys():
                 self._begin(Pending(effect))
-            case Revoke():
+            case RevokeLease():
                 assert effect.lease in self.leases - {self.state.lease}
                 self.store.revoke(effect.lease)
             case NotifyFollowers():
-                assert self.known is not None or effect.whole
-                before = {} if self.known is None or effect.whole else self.known
-                left = {place: each for place, each in before.items() if place not in effect.removed}
-                self.known = left | {each.location: each for each in effect.added}
-            case Warn():
+                assert self.known is not None or effect.is_snapshot
+                before = {} if self.known is None or effect.is_snapshot else self.known
+                left = {place: each for place, each in before.items() if place not in effect.removed_locations}
+                self.known = left | {each.location: each for each in effect.added_registrations}
+            case LogWarning():
                 assert effect.text
             case _:
                 assert_never(effect)
@@ -151,17 +160,17 @@ class Host:
         kind = KINDS[type(pending.effect)]
         assert self.store.now >= self.not_before.get(kind, 0.0), "tried again at once"
         before = self.pending.pop(kind, None)
-        if isinstance(pending.effect, Write):
+        if isinstance(pending.effect, WriteKeys):
             self._check_write(pending.effect)
         if before is not None:
-            assert isinstance(before.effect, ListAll | WatchKeys | CheckKeys), "two operations at a time"
-            assert isinstance(pending.effect, ListAll | WatchKeys | CheckKeys)
+            assert isinstance(before.effect, ListAllKeys | WatchKeys | CheckKeys), "two operations at a time"
+            assert isinstance(pending.effect, ListAllKeys | WatchKeys | CheckKeys)
             assert pending.effect.number > before.effect.number
             self.stale.append(before)
         self.pending[kind] = pending
 
-    def _check_write(self, write: Write) -> None:
-        own = {key_of(location) for location, each in self.own.items() if not each.is_local}
+    def _check_write(self, write: WriteKeys) -> None:
+        own = {build_location_key(location) for location, each in self.own.items() if not each.is_local}
         puts, removals = {key for key, _ in write.puts}, {key for key, _ in write.removals}
         assert write.lease == self.state.lease
         assert (puts | removals) & own == puts
@@ -170,7 +179,7 @@ class Host:
         assert MAX_OPERATIONS >= max(len(puts), len(removals)) > 0
         for key in puts:
             last = self.put_at.get((key, write.lease))
-            assert last is None or self.store.now >= last + REWRITE_S
+            assert last is None or self.store.now >= last + MIN_REWRITE_INTERVAL_S
         self.writes.update(puts | removals)
 
     def perform(self, kind: str, *, parts: int = 2) -> None:
@@ -223,19 +232,19 @@ class Host:
             case LeaseHeld() if event.lease not in self.leases:
                 self.leases.add(event.lease)
                 self.excuses[""] += 1
-            case Listed():
+            case KeysListed():
                 self.excuses[""] += 1
-            case Watched():
+            case KeyChangesReceived():
                 self.excuses.update(each.key for each in event.batch.events)
             case WriteDone():
-                self.put_at |= {(key, event.lease): now for key in event.put}
-                for key in event.removed:
+                self.put_at |= {(key, event.lease): now for key in event.put_keys}
+                for key in event.removed_keys:
                     self.put_at.pop((key, event.lease), None)
             case LeaseFailed() | WriteFailed():
                 self.excuses[""] += kind == WRITE
-                self.not_before[kind] = now + (REFUSED_RETRY_S if event.refused else FIRST_RETRY_S)
-            case FollowingFailed() if event.number == self.state.follower.number:
-                self.not_before[FOLLOW] = now + (REFUSED_RETRY_S if event.refused else FIRST_RETRY_S)
+                self.not_before[kind] = now + (REFUSED_RETRY_S if event.is_refused else FIRST_RETRY_S)
+            case FollowingFailed() if event.number == self.state.follower.request_number:
+                self.not_before[FOLLOW] = now + (REFUSED_RETRY_S if event.is_refused else FIRST_RETRY_S)
             case _:
                 pass
 
@@ -243,8 +252,8 @@ class Host:
         """Check the invariants."""
         state = self.state
         assert self.known == state.view
-        assert {key_of(location): each for location, each in self.own.items()} == state.own
-        assert not state.held.keys() & self.own.keys()
+        assert {build_location_key(location): each for location, each in self.own.items()} == state.own_registrations
+        assert not state.held_locations.keys() & self.own.keys()
         if state.is_complete and (state.has_listed or now >= state.created_at + self.rules.first_view_wait_s):
             assert state.view is not None
         if state.view is not None:
@@ -269,7 +278,7 @@ class World:
         host = Host(self.store, lease=lease, after=after)
         self.hosts.append(host)
         host.add(*own)
-        host.on(OwnComplete())
+        host.on(OwnRegistrationsComplete())
         self.settle()
         host.effects.clear()
         return host
@@ -304,13 +313,13 @@ class World:
 
 def _failure(pending: Pending, *, refused: bool) -> Event:
     match pending.effect:
-        case GrantLease() | KeepAlive():
-            return LeaseFailed(reason="no answer", refused=refused)
-        case ListAll(number=number) | WatchKeys(number=number) | CheckKeys(number=number):
-            return FollowingFailed(number=number, reason="no answer", refused=refused)
-        case Write(puts=puts, removals=removals):
+        case GrantLease() | KeepLeaseAlive():
+            return LeaseFailed(reason="no answer", is_refused=refused)
+        case ListAllKeys(number=number) | WatchKeys(number=number) | CheckKeys(number=number):
+            return FollowingFailed(number=number, reason="no answer", is_refused=refused)
+        case WriteKeys(puts=puts, removals=removals):
             keys = tuple(key for key, _ in puts + removals)
-            return WriteFailed(keys=keys, reason="no answer", refused=refused)
+            return WriteFailed(keys=keys, reason="no answer", is_refused=refused)
         case _:
             assert_never(pending.effect)
 
@@ -320,43 +329,43 @@ def performed(pending: Pending, store: SimStore, *, parts: int = 2) -> Event:
     match pending.effect:
         case GrantLease(ttl_s=ttl_s):
             return LeaseHeld(lease=store.grant(ttl_s), ttl_s=ttl_s)
-        case KeepAlive(lease=lease):
+        case KeepLeaseAlive(lease=lease):
             return LeaseHeld(lease=lease, ttl_s=NEVER_S) if store.keep_alive(lease) else LeaseGone(lease=lease)
-        case ListAll(number=number):
-            return Listed(number=number, listing=store.listing())
+        case ListAllKeys(number=number):
+            return KeysListed(number=number, listing=store.listing())
         case CheckKeys(number=number):
-            return Checked(number=number, listing=store.listing())
+            return KeysChecked(number=number, listing=store.listing())
         case WatchKeys(number=number, from_revision=revision):
             if revision < store.oldest:
-                return FollowingFailed(number=number, reason="compacted", compacted=True)
+                return FollowingFailed(number=number, reason="compacted", is_compacted=True)
             pending.position = revision
-            return Watched(number=number, batch=WatchBatch(revision=store.revision))
-        case Write():
+            return KeyChangesReceived(number=number, batch=WatchBatch(revision=store.revision))
+        case WriteKeys():
             return _written(pending.effect, store, parts)
         case _:
             assert_never(pending.effect)
 
 
-def _written(write: Write, store: SimStore, parts: int) -> Event:
+def _written(write: WriteKeys, store: SimStore, parts: int) -> Event:
     put, removed = tuple(key for key, _ in write.puts), tuple(key for key, _ in write.removals)
     store.delete(*(key for key, lease in write.removals if key in store.under(lease)))
     if parts == 1:
         return WriteFailed(keys=put + removed, reason="no answer")
     if put and not store.put(*put, lease=write.lease):
-        return WriteFailed(keys=put + removed, reason="the lease is gone", gone=write.lease)
-    return WriteDone(lease=write.lease, put=put, revision=store.revision if put else 0, removed=removed)
+        return WriteFailed(keys=put + removed, reason="the lease is gone", expired_lease=write.lease)
+    return WriteDone(lease=write.lease, put_keys=put, revision=store.revision if put else 0, removed_keys=removed)
 
 
-def next_batch(watch: Pending, store: SimStore, revisions: int) -> Watched | FollowingFailed | None:
+def next_batch(watch: Pending, store: SimStore, revisions: int) -> KeyChangesReceived | FollowingFailed | None:
     """Return the next batch of an established watch, with the changes of some revisions."""
     position = watch.position
     assert isinstance(watch.effect, WatchKeys)
     assert position is not None
     if position < store.oldest:
-        return FollowingFailed(number=watch.effect.number, reason="compacted", compacted=True)
+        return FollowingFailed(number=watch.effect.number, reason="compacted", is_compacted=True)
     due = [batch for batch in store.history if batch.revision >= position][:revisions]
     if not due:
         return None
     watch.position = due[-1].revision + 1
     events = tuple(event for batch in due for event in batch.events)
-    return Watched(number=watch.effect.number, batch=WatchBatch(revision=due[-1].revision, events=events))
+    return KeyChangesReceived(number=watch.effect.number, batch=WatchBatch(revision=due[-1].revision, events=events))

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import key_of, location_of
+from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 
 ODD = st.text(alphabet="/%25Ffab.:[] é\n", max_size=8)
 texts = st.one_of(st.text(), ODD)
@@ -24,17 +24,17 @@ locations = st.builds(
 
 @given(location=locations)
 def test__location__is_read_back_from_its_key(location: Location) -> None:
-    assert location_of(key_of(location)) == location
+    assert parse_location_key(build_location_key(location)) == location
 
 
 @given(location=locations)
 def test__slashes_in_names__are_escaped(location: Location) -> None:
-    assert key_of(location).count("/") == 5
+    assert build_location_key(location).count("/") == 5
 
 
 @given(one=locations, other=locations)
 def test__different_locations__have_different_keys(one: Location, other: Location) -> None:
-    assert (key_of(one) == key_of(other)) == (one == other)
+    assert (build_location_key(one) == build_location_key(other)) == (one == other)
 
 
 ALMOST_KEYS = st.tuples(
@@ -49,8 +49,8 @@ ALMOST_KEYS = st.tuples(
 
 @given(key=st.one_of(st.text(), st.text().map("services/".__add__), ALMOST_KEYS))
 def test__any_text__has_a_location_only_if_it_is_exactly_its_key(key: str) -> None:
-    location = location_of(key)
-    assert location is None or key_of(location) == key
+    location = parse_location_key(key)
+    assert location is None or build_location_key(location) == key
 
 
 @pytest.mark.parametrize(
@@ -64,8 +64,8 @@ def test__any_text__has_a_location_only_if_it_is_exactly_its_key(key: str) -> No
     ],
 )
 def test__key__has_the_documented_form(key: str, location: Location) -> None:
-    assert key_of(location) == key
-    assert location_of(key) == location
+    assert build_location_key(location) == key
+    assert parse_location_key(key) == location
 
 
 @pytest.mark.parametrize(
@@ -99,4 +99,4 @@ def test__key__has_the_documented_form(key: str, location: Location) -> None:
     ],
 )
 def test__garbage__is_no_key(key: str) -> None:
-    assert location_of(key) is None
+    assert parse_location_key(key) is None

@@ -8,19 +8,19 @@ import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 from unit.core.simulated_store import NEVER_S
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S
-from quaestor_actors.core.registry.registrar import REWRITE_S, store_state
-from quaestor_actors.core.registry.registrar_state import OwnComplete, RegistrarRules, StoreState
+from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.registry.registrar import MIN_REWRITE_INTERVAL_S, classify_store_state
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules, StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import (
     GrantLease,
-    KeepAlive,
+    KeepLeaseAlive,
     LeaseGone,
     LeaseHeld,
-    ListAll,
-    Revoke,
-    Write,
+    ListAllKeys,
+    RevokeLease,
     WriteFailed,
+    WriteKeys,
 )
 
 RULES = RegistrarRules()
@@ -36,13 +36,13 @@ def world() -> World:
 
 def test__at_the_start__lease_is_granted_and_store_listed_at_once(world: World) -> None:
     host = Host(world.store)
-    assert host.effects == [GrantLease(ttl_s=RULES.ttl_s), ListAll(number=1)]
+    assert host.effects == [GrantLease(ttl_s=RULES.ttl_s), ListAllKeys(number=1)]
 
 
 def test__lease__is_kept_alive_every_refresh(world: World) -> None:
     host = world.start()
     world.pass_time(10 * RULES.refresh_s, answering=True)
-    assert host.effects == 10 * [KeepAlive(lease=host.state.lease)]
+    assert host.effects == 10 * [KeepLeaseAlive(lease=host.state.lease)]
 
 
 def test__lease_of_a_predecessor__is_kept(world: World) -> None:
@@ -70,11 +70,11 @@ def test__former_lease__is_revoked_after_its_keys_have_moved(world: World) -> No
     world.settle()
     assert world.store.under(host.state.lease) == {key_at(1)}
     assert world.store.under(former) == {key_at(2)}
-    assert not host.all(Revoke)
-    host.on(OwnComplete())
-    assert not host.all(Revoke)
+    assert not host.all(RevokeLease)
+    host.on(OwnRegistrationsComplete())
+    assert not host.all(RevokeLease)
     world.settle()
-    assert host.all(Revoke) == [Revoke(lease=former)]
+    assert host.all(RevokeLease) == [RevokeLease(lease=former)]
     assert world.store.entries.keys() == {key_at(1)}
     assert world.store.entries[key_at(1)].create_revision == made
 
@@ -84,7 +84,7 @@ def test__lost_lease__is_replaced_and_all_keys_are_listed_and_written_again(worl
     lost = host.state.lease
     world.store.revoke(lost)
     world.pass_time(RULES.refresh_s + FIRST_RETRY_S, answering=True)
-    assert host.all(ListAll)
+    assert host.all(ListAllKeys)
     assert host.state.lease != lost
     assert world.store.under(host.state.lease) == {key_at(1), key_at(2)}
 
@@ -94,7 +94,7 @@ def test__lease_that_a_write_finds_ended_while_it_is_kept_alive__is_replaced_onc
     host = world.start()
     lost = host.state.lease
     world.pass_time(RULES.refresh_s)
-    assert host.all(KeepAlive)
+    assert host.all(KeepLeaseAlive)
     world.store.revoke(lost)
     host.add(at(1))
     host.answer(WRITE)
@@ -131,7 +131,7 @@ def test__write_that_finds_the_lease_ended__does_not_shorten_the_pause_after_a_f
 def test__serving_location__is_written_under_the_lease(world: World) -> None:
     host = world.start()
     host.add(at(1))
-    assert host.all(Write) == [Write(lease=host.state.lease, puts=((key_at(1), "Worker"),), removals=())]
+    assert host.all(WriteKeys) == [WriteKeys(lease=host.state.lease, puts=((key_at(1), "Worker"),), removals=())]
     world.settle()
     assert world.store.under(host.state.lease) == {key_at(1)}
 
@@ -139,7 +139,9 @@ def test__serving_location__is_written_under_the_lease(world: World) -> None:
 def test__location_that_stops_serving__is_deleted(world: World) -> None:
     host = world.start(at(1), at(2))
     host.remove(at(1))
-    assert host.all(Write) == [Write(lease=host.state.lease, puts=(), removals=((key_at(1), host.state.lease),))]
+    assert host.all(WriteKeys) == [
+        WriteKeys(lease=host.state.lease, puts=(), removals=((key_at(1), host.state.lease),))
+    ]
     world.settle()
     assert world.store.entries.keys() == {key_at(2)}
 
@@ -174,7 +176,7 @@ def test__before_all_owners_have_announced__nothing_is_deleted(world: World) -> 
     host.add(at(1), at(3))
     world.pass_time(5.0, answering=True)
     assert world.store.under(lease) == {key_at(1), key_at(2), key_at(3)}
-    host.on(OwnComplete())
+    host.on(OwnRegistrationsComplete())
     world.settle()
     assert world.store.under(lease) == {key_at(1), key_at(3)}
 
@@ -186,7 +188,7 @@ def test__key_under_the_lease_of_another_cluster__is_left_alone_until_the_lease_
     world.pass_time(5.0, answering=True)
     host.remove(at(1))
     host.add(at(1))
-    assert not host.all(Write)
+    assert not host.all(WriteKeys)
     world.store.revoke(other)
     world.settle()
     assert world.store.under(host.state.lease) == {key_at(1)}
@@ -205,9 +207,9 @@ def test__key_that_another_client_keeps_deleting__is_written_once_a_second(world
     host = world.start(at(1))
     for _ in range(100):
         world.store.delete(key_at(1))
-        world.pass_time(REWRITE_S / 10, answering=True)
-    assert 9 <= len(host.all(Write)) <= 11
-    world.pass_time(REWRITE_S, answering=True)
+        world.pass_time(MIN_REWRITE_INTERVAL_S / 10, answering=True)
+    assert 9 <= len(host.all(WriteKeys)) <= 11
+    world.pass_time(MIN_REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -220,8 +222,8 @@ def test__key_that_another_client_has_deleted__is_written_as_soon_as_the_limit_a
     world.settle()
     world.store.delete(key_at(1))
     world.settle()
-    assert host.wake_at == 0.3 + REWRITE_S
-    world.pass_time(REWRITE_S, answering=True)
+    assert host.wake_at == 0.3 + MIN_REWRITE_INTERVAL_S
+    world.pass_time(MIN_REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -239,11 +241,11 @@ def test__many_keys__are_written_and_deleted_as_many_at_a_time_as_etcd_takes(wor
     many = [at(port) for port in range(1, 301)]
     host.add(*many)
     world.settle()
-    assert [len(write.puts) for write in host.all(Write)] == [128, 128, 44]
+    assert [len(write.puts) for write in host.all(WriteKeys)] == [128, 128, 44]
     assert len(world.store.entries) == 300
     host.remove(*many)
     world.settle()
-    assert [len(write.removals) for write in host.all(Write)[3:]] == [128, 128, 44]
+    assert [len(write.removals) for write in host.all(WriteKeys)[3:]] == [128, 128, 44]
     assert not world.store.entries
 
 
@@ -252,7 +254,7 @@ def test__while_the_lease_is_in_doubt__nothing_is_written(world: World) -> None:
     world.pass_time(RULES.refresh_s)
     host.fail(LEASE)
     host.add(at(1))
-    assert not host.all(Write)
+    assert not host.all(WriteKeys)
     world.pass_time(FIRST_RETRY_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
@@ -267,7 +269,7 @@ def test__failed_write__is_repeated_soon(world: World) -> None:
     world.pass_time(FIRST_RETRY_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
     world.pass_time(RULES.refresh_s, answering=True)
-    assert host.state.trouble is None
+    assert host.state.last_error is None
 
 
 def test__refused_write__is_repeated_late(world: World) -> None:
@@ -275,7 +277,7 @@ def test__refused_write__is_repeated_late(world: World) -> None:
     host.add(at(1))
     host.fail(WRITE, refused=True)
     world.pass_time(REFUSED_RETRY_S - FIRST_RETRY_S, answering=True)
-    assert len(host.all(Write)) == 1
+    assert len(host.all(WriteKeys)) == 1
     world.pass_time(FIRST_RETRY_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
@@ -287,7 +289,7 @@ def test__write_that_failed_but_took_effect__is_not_repeated(world: World) -> No
     host.fail(WRITE)
     host.answer(FOLLOW)
     world.pass_time(5.0, answering=True)
-    assert len(host.all(Write)) == 1
+    assert len(host.all(WriteKeys)) == 1
 
 
 def test__deletion_that_the_watch_delivers_before_the_answer_to_our_write__is_not_missed(world: World) -> None:
@@ -297,7 +299,7 @@ def test__deletion_that_the_watch_delivers_before_the_answer_to_our_write__is_no
     world.store.delete(key_at(1))
     host.answer(FOLLOW)
     host.answer(WRITE)
-    world.pass_time(REWRITE_S, answering=True)
+    world.pass_time(MIN_REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -308,10 +310,10 @@ def test__echo_that_is_older_than_our_own_write__is_ignored(world: World) -> Non
     host.add(at(1))
     host.answer(WRITE)
     host.deliver(1)
-    world.pass_time(2 * REWRITE_S)
-    assert len(host.all(Write)) == 1
+    world.pass_time(2 * MIN_REWRITE_INTERVAL_S)
+    assert len(host.all(WriteKeys)) == 1
     host.remove(at(1))
-    assert len(host.all(Write)) == 2
+    assert len(host.all(WriteKeys)) == 2
 
 
 def test__write_under_a_lease_that_has_ended_meanwhile__is_repeated_under_the_next_one(world: World) -> None:
@@ -362,10 +364,10 @@ def test__writes_that_fail_for_long__are_repeated_at_growing_pauses_and_shown_to
         world.pass_time(0.1)
         for kind in sorted({LEASE, FOLLOW} & host.pending.keys()):
             host.answer(kind)
-    assert len(host.all(Write)) <= 60 / LAST_RETRY_S + 10
-    assert store_state(host.state, world.store.now) is StoreState.DEGRADED
-    world.pass_time(LAST_RETRY_S + RULES.refresh_s, answering=True)
-    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
+    assert len(host.all(WriteKeys)) <= 60 / MAX_RETRY_S + 10
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED
+    world.pass_time(MAX_RETRY_S + RULES.refresh_s, answering=True)
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -374,10 +376,10 @@ def test__lease_that_every_write_finds_ended__is_requested_with_pauses(world: Wo
     host.add(at(1))
     for _ in range(600):
         if (pending := host.pending.pop(WRITE, None)) is not None:
-            assert isinstance(pending.effect, Write)
-            host.on(WriteFailed(keys=(key_at(1),), reason="gone", gone=pending.effect.lease))
+            assert isinstance(pending.effect, WriteKeys)
+            host.on(WriteFailed(keys=(key_at(1),), reason="gone", expired_lease=pending.effect.lease))
         world.pass_time(0.1)
         for kind in sorted({LEASE, FOLLOW} & host.pending.keys()):
             host.answer(kind)
-    assert len(host.all(Write)) <= 60 / LAST_RETRY_S + 10
-    assert len(host.all(GrantLease)) <= len(host.all(Write))
+    assert len(host.all(WriteKeys)) <= 60 / MAX_RETRY_S + 10
+    assert len(host.all(GrantLease)) <= len(host.all(WriteKeys))

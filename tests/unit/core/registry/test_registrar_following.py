@@ -7,10 +7,10 @@ from itertools import pairwise
 import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, Host, World, at, key_at
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S
-from quaestor_actors.core.registry.registrar_state import Event, OwnComplete, RegistrarRules, Warn
+from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.registry.registrar_state import Event, LogWarning, OwnRegistrationsComplete, RegistrarRules
 from quaestor_actors.core.store import Listing, WatchBatch
-from quaestor_actors.core.store_requests import FollowingFailed, ListAll, Listed, Watched, WatchKeys
+from quaestor_actors.core.store_requests import FollowingFailed, KeyChangesReceived, KeysListed, ListAllKeys, WatchKeys
 
 RULES = RegistrarRules()
 
@@ -25,7 +25,7 @@ def test__store__is_listed_and_then_watched_from_the_next_revision(world: World)
     world.store.put(key_at(2))
     host = Host(world.store)
     host.answer(FOLLOW)
-    assert host.all(ListAll) == [ListAll(number=1)]
+    assert host.all(ListAllKeys) == [ListAllKeys(number=1)]
     assert host.all(WatchKeys) == [WatchKeys(number=2, from_revision=world.store.revision + 1)]
 
 
@@ -33,9 +33,9 @@ def test__broken_watch__is_replaced_by_a_list_after_a_delay(world: World) -> Non
     host = world.start()
     world.store.put(key_at(1))
     host.fail(FOLLOW)
-    assert not host.all(ListAll)
+    assert not host.all(ListAllKeys)
     world.pass_time(FIRST_RETRY_S, answering=True)
-    assert len(host.all(ListAll)) == 1
+    assert len(host.all(ListAllKeys)) == 1
     assert host.ports() == [1]
 
 
@@ -46,11 +46,11 @@ def test__compacted_store__is_listed_after_a_pause(world: World) -> None:
     world.store.delete(key_at(1))
     world.store.compact()
     host.answer(FOLLOW)
-    assert not host.all(ListAll)
+    assert not host.all(ListAllKeys)
     world.pass_time(FIRST_RETRY_S, answering=True)
-    assert len(host.all(ListAll)) == 1
+    assert len(host.all(ListAllKeys)) == 1
     assert host.ports() == [2]
-    assert host.state.trouble is None
+    assert host.state.last_error is None
 
 
 def test__store_that_has_lost_its_data__is_listed_and_written_again(world: World) -> None:
@@ -62,7 +62,7 @@ def test__store_that_has_lost_its_data__is_listed_and_written_again(world: World
     for kind in sorted(host.pending):
         host.fail(kind)
     world.pass_time(2.0, answering=True)
-    assert host.all(ListAll)
+    assert host.all(ListAllKeys)
     assert world.store.under(host.state.lease) == {key_at(1)}
     assert host.state.follower.revision == world.store.revision
 
@@ -70,7 +70,7 @@ def test__store_that_has_lost_its_data__is_listed_and_written_again(world: World
 def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> None:
     host = Host(world.store)
     world.hosts.append(host)
-    host.on(OwnComplete())
+    host.on(OwnRegistrationsComplete())
     world.store.put(key_at(1))
     host.answer(FOLLOW)
     host.fail(LEASE)
@@ -84,13 +84,13 @@ def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> 
 
 def test__late_answer_to_an_abandoned_watch_or_list__is_dropped(world: World) -> None:
     host = world.start()
-    number = host.state.follower.number
+    number = host.state.follower.request_number
     host.on(FollowingFailed(number=number, reason="no answer"))
     before = host.state
     batch = WatchBatch(revision=99)
-    host.on(Watched(number=number, batch=batch))
-    host.on(Listed(number=number, listing=Listing(revision=99, entries=())))
-    host.on(FollowingFailed(number=number, reason="no answer", compacted=True))
+    host.on(KeyChangesReceived(number=number, batch=batch))
+    host.on(KeysListed(number=number, listing=Listing(revision=99, entries=())))
+    host.on(FollowingFailed(number=number, reason="no answer", is_compacted=True))
     assert host.state == before
 
 
@@ -98,14 +98,14 @@ def test__garbage__is_skipped_with_one_warning(world: World) -> None:
     world.store.put("services/x", "services//Worker/h/0/http", key_at(1))
     host = Host(world.store)
     world.hosts.append(host)
-    host.on(OwnComplete())
+    host.on(OwnRegistrationsComplete())
     world.settle()
     world.store.put("services/y")
     world.store.delete("services/x")
     world.settle()
     assert host.ports() == [1]
-    assert len(host.all(Warn)) == 1
-    assert "services//Worker/h/0/http" in host.all(Warn)[0].text
+    assert len(host.all(LogWarning)) == 1
+    assert "services//Worker/h/0/http" in host.all(LogWarning)[0].text
 
 
 def test__store_that_refuses__is_asked_again_late(world: World) -> None:
@@ -113,9 +113,9 @@ def test__store_that_refuses__is_asked_again_late(world: World) -> None:
     world.hosts.append(host)
     host.fail(FOLLOW, refused=True)
     world.pass_time(REFUSED_RETRY_S - FIRST_RETRY_S)
-    assert len(host.all(ListAll)) == 1
+    assert len(host.all(ListAllKeys)) == 1
     world.pass_time(FIRST_RETRY_S)
-    assert len(host.all(ListAll)) == 2
+    assert len(host.all(ListAllKeys)) == 2
 
 
 def test__store_that_does_not_answer__is_asked_again_at_growing_pauses(world: World) -> None:
@@ -128,7 +128,7 @@ def test__store_that_does_not_answer__is_asked_again_at_growing_pauses(world: Wo
         world.pass_time(0.01)
     pauses = [after - before for before, after in pairwise(tries)]
     assert pauses[0] == pytest.approx(FIRST_RETRY_S, abs=0.02)
-    assert pauses[-1] == pytest.approx(LAST_RETRY_S, abs=0.02)
+    assert pauses[-1] == pytest.approx(MAX_RETRY_S, abs=0.02)
     assert all(later >= earlier - 0.02 for earlier, later in pairwise(pauses))
 
 
@@ -140,15 +140,15 @@ def test__store_whose_watches_always_fail__is_listed_with_pauses(world: World, f
     host.fail(FOLLOW)
     for _ in range(1000):
         pending = host.pending.pop(FOLLOW, None)
-        if pending is not None and isinstance(pending.effect, ListAll):
+        if pending is not None and isinstance(pending.effect, ListAllKeys):
             listing = Listing(revision=world.store.revision, entries=())
-            host.on(Listed(number=pending.effect.number, listing=listing))
+            host.on(KeysListed(number=pending.effect.number, listing=listing))
         elif pending is not None:
             number = pending.effect.number if isinstance(pending.effect, WatchKeys) else 0
             answers: dict[str, Event] = {
-                "compacted": FollowingFailed(number=number, reason="compacted", compacted=True),
-                "behind": Watched(number=number, batch=WatchBatch(revision=1)),
+                "compacted": FollowingFailed(number=number, reason="compacted", is_compacted=True),
+                "behind": KeyChangesReceived(number=number, batch=WatchBatch(revision=1)),
             }
             host.on(answers[fault])
         world.pass_time(0.01)
-    assert 10 <= len(host.all(ListAll)) <= 10.0 / FIRST_RETRY_S
+    assert 10 <= len(host.all(ListAllKeys)) <= 10.0 / FIRST_RETRY_S

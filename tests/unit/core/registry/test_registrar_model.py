@@ -16,9 +16,9 @@ from unit.core.simulated_store import NEVER_S
 
 from quaestor_actors.core.follower import REFUSED_RETRY_S
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import key_of, location_of
-from quaestor_actors.core.registry.registrar import store_state
-from quaestor_actors.core.registry.registrar_state import OwnComplete, RegistrarRules, StoreState
+from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
+from quaestor_actors.core.registry.registrar import classify_store_state
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules, StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 
 TTL_S = RegistrarRules().ttl_s
@@ -52,7 +52,7 @@ class Interleavings(RuleBasedStateMachine):
     def begin(self, number: int, complete: bool, answering: bool) -> None:  # noqa: FBT001 - by name
         self.world.hosts = [Host(self.store) for _ in range(number)]
         for host in self.world.hosts * complete:
-            host.on(OwnComplete())
+            host.on(OwnRegistrationsComplete())
         self.world.pass_time(0.0, answering=answering)
 
     def host(self, number: int) -> Host:
@@ -74,7 +74,7 @@ class Interleavings(RuleBasedStateMachine):
 
     @rule(number=hosts)
     def complete(self, number: int) -> None:
-        self.host(number).on(OwnComplete())
+        self.host(number).on(OwnRegistrationsComplete())
 
     @rule(number=hosts, goes_on=st.booleans(), announced=st.booleans())
     def die_and_be_succeeded(self, number: int, goes_on: bool, announced: bool) -> None:  # noqa: FBT001 - by name
@@ -86,7 +86,7 @@ class Interleavings(RuleBasedStateMachine):
         self.world.hosts[number % len(self.world.hosts)] = after
         if announced:
             after.add(*before.own.values())
-            after.on(OwnComplete())
+            after.on(OwnRegistrationsComplete())
 
     # Requests under way
 
@@ -241,9 +241,9 @@ class Interleavings(RuleBasedStateMachine):
             assert len(host.effects) - number <= EFFECTS_PER_S
             self.is_registered(host)
             assert set(host.known or ()) == self.locations() | host.own.keys()
-            assert not host.state.held
-            assert not host.state.dirty
-            assert host.state.former == NO_LEASE
+            assert not host.state.held_locations
+            assert not host.state.dirty_keys
+            assert host.state.previous_lease == NO_LEASE
             assert host.former == NO_LEASE or host.former in self.store.ended or not self.store.under(host.former)
 
     def teardown(self) -> None:
@@ -252,7 +252,7 @@ class Interleavings(RuleBasedStateMachine):
 
     def come_to_rest(self) -> None:
         for host in self.world.hosts:
-            host.on(OwnComplete())
+            host.on(OwnRegistrationsComplete())
             while host.stale:
                 host.deliver_late()
         while self.late:
@@ -260,15 +260,15 @@ class Interleavings(RuleBasedStateMachine):
         self.world.settle()
 
     def locations(self) -> set[Location | None]:
-        return {location_of(key) for key in self.store.entries} - {None}
+        return {parse_location_key(key) for key in self.store.entries} - {None}
 
     def is_registered(self, host: Host) -> None:
         """Check that exactly the serving locations of this host are in the store under its leases."""
-        assert host.state.trouble is None
-        assert store_state(host.state, self.store.now) is StoreState.FOLLOWING
+        assert host.state.last_error is None
+        assert classify_store_state(host.state, self.store.now) is StoreConnectionState.FOLLOWING
         assert not host.state.is_writing
         assert host.state.lease in self.store.leases
-        own = {key_of(location) for location, each in host.own.items() if not each.is_local}
+        own = {build_location_key(location) for location, each in host.own.items() if not each.is_local}
         ours = {key for lease in host.leases for key in self.store.under(lease)}
         assert ours == self.store.under(host.state.lease)
         assert ours <= own <= self.store.entries.keys()

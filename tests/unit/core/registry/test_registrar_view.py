@@ -5,11 +5,16 @@ from __future__ import annotations
 import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S
+from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.registry.location_key import key_of
-from quaestor_actors.core.registry.registrar import OUTAGE_S, store_state
-from quaestor_actors.core.registry.registrar_state import NotifyFollowers, OwnComplete, RegistrarRules, StoreState
+from quaestor_actors.core.registry.location_key import build_location_key
+from quaestor_actors.core.registry.registrar import MIN_OUTAGE_S, classify_store_state
+from quaestor_actors.core.registry.registrar_state import (
+    NotifyFollowers,
+    OwnRegistrationsComplete,
+    RegistrarRules,
+    StoreConnectionState,
+)
 
 RULES = RegistrarRules()
 
@@ -59,7 +64,7 @@ def test__registrations_of_other_clusters_and_of_the_original__are_in_the_view(w
     world.store.delete(key_at(2), key_at(3))
     world.settle()
     assert host.ports() == [1]
-    assert all(not tell.whole for tell in host.all(NotifyFollowers))
+    assert all(not tell.is_snapshot for tell in host.all(NotifyFollowers))
 
 
 def test__key_that_is_deleted_and_created_again__has_a_new_incarnation(world: World) -> None:
@@ -92,8 +97,8 @@ def test__tls_settings_for_other_clusters__depend_on_the_service(world: World) -
     host = Host(world.store, rules=RegistrarRules(tls={"Secure": tls}))
     world.hosts.append(host)
     secure, plain, other = at(1, service="Secure", use_tls=True), at(2, service="Secure"), at(3, use_tls=True)
-    world.store.put(*(key_of(each.location) for each in (secure, plain, other)))
-    host.on(OwnComplete())
+    world.store.put(*(build_location_key(each.location) for each in (secure, plain, other)))
+    host.on(OwnRegistrationsComplete())
     world.settle()
     assert host.known is not None
     found = {location.port: each.tls for location, each in host.known.items()}
@@ -111,15 +116,15 @@ def test__location_that_vanishes_right_after_an_outage__is_held_and_keeps_its_in
     world.settle()
     before = dict(host.known or {})
     outage(world, host)
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     world.store.delete(key_at(1), key_at(2))
     world.settle()
-    world.pass_time(RULES.hold_s - LAST_RETRY_S, answering=True)
+    world.pass_time(RULES.hold_s - MAX_RETRY_S, answering=True)
     assert host.known == before
     world.store.put(key_at(1), lease=world.store.grant())
     world.settle()
     assert host.known == before
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     assert host.known == {at(1).location: before[at(1).location]}
 
 
@@ -131,7 +136,7 @@ def test__successor__sends_the_same_incarnations_as_its_predecessor(world: World
     outage(world, host)
     world.store.delete(key_at(1), key_at(2))
     world.store.put(key_at(1), key_at(2), lease=world.store.grant())
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     assert host.known == before
     assert world.start(after=host).known == before
     world.pass_time(RULES.hold_s, answering=True)
@@ -178,13 +183,13 @@ def test__location_that_vanishes_at_any_other_time__leaves_the_view_at_once(worl
     host = world.start()
     world.store.put(key_at(1))
     world.settle()
-    outage(world, host, duration_s=OUTAGE_S / 2)
-    world.pass_time(LAST_RETRY_S, answering=True)
+    outage(world, host, duration_s=MIN_OUTAGE_S / 2)
+    world.pass_time(MAX_RETRY_S, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == []
     outage(world, host)
-    world.pass_time(RULES.hold_s + LAST_RETRY_S, answering=True)
+    world.pass_time(RULES.hold_s + MAX_RETRY_S, answering=True)
     world.store.put(key_at(2))
     world.store.delete(key_at(2))
     world.settle()
@@ -201,7 +206,7 @@ def test__held_location_that_returned__leaves_the_view_at_once_when_it_vanishes_
     world.settle()
     assert host.ports() == [1]
     world.store.put(key_at(1))
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == []
@@ -213,12 +218,12 @@ def test__held_location__is_held_again_after_a_second_outage(world: World) -> No
     world.settle()
     outage(world, host)
     world.store.delete(key_at(1))
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     outage(world, host)
     assert host.ports() == [1]
     world.pass_time(RULES.hold_s, answering=True)
     assert host.ports() == [1]
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     assert host.ports() == []
 
 
@@ -228,7 +233,7 @@ def test__held_location_that_serves_here_now__leaves_the_view_when_it_stops(worl
     world.settle()
     outage(world, host)
     world.store.delete(key_at(1))
-    world.pass_time(LAST_RETRY_S, answering=True)
+    world.pass_time(MAX_RETRY_S, answering=True)
     assert host.ports() == [1]
     host.add(at(1))
     world.settle()
@@ -245,7 +250,7 @@ def test__first_view__waits_for_all_owners(world: World) -> None:
     host.add(at(1))
     world.pass_time(2 * RULES.first_view_wait_s, answering=True)
     assert host.ports() is None
-    host.on(OwnComplete())
+    host.on(OwnRegistrationsComplete())
     assert host.ports() == [1]
 
 
@@ -254,25 +259,25 @@ def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(w
     host = Host(world.store, fallback=(at(8), at(9)))
     world.hosts.append(host)
     host.add(at(1))
-    host.on(OwnComplete())
-    assert store_state(host.state, world.store.now) is StoreState.CONNECTING
+    host.on(OwnRegistrationsComplete())
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.CONNECTING
     world.pass_time(RULES.first_view_wait_s - FIRST_RETRY_S)
     assert host.ports() is None
     world.pass_time(FIRST_RETRY_S)
     assert host.ports() == [1, 8, 9]
-    assert store_state(host.state, world.store.now) is StoreState.FALLBACK
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FALLBACK
     host.add(at(9, incarnation=5))
     host.remove(at(9))
     assert host.ports() == [1, 8, 9]
     world.settle()
     assert host.ports() == [1, 2]
-    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
 
 
 def test__fallback__never_comes_back(world: World) -> None:
     host = Host(world.store, fallback=(at(9),))
     world.hosts.append(host)
-    host.on(OwnComplete())
+    host.on(OwnRegistrationsComplete())
     world.settle()
     assert host.ports() == []
     outage(world, host)
@@ -286,15 +291,15 @@ def test__outage__is_shown_to_people_only_if_it_lasts(world: World) -> None:
     host = world.start()
     world.pass_time(RULES.refresh_s)
     host.fail(FOLLOW)
-    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
-    world.pass_time(OUTAGE_S - FIRST_RETRY_S)
-    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
-    assert host.wake_at == RULES.refresh_s + OUTAGE_S
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
+    world.pass_time(MIN_OUTAGE_S - FIRST_RETRY_S)
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
+    assert host.wake_at == RULES.refresh_s + MIN_OUTAGE_S
     world.pass_time(FIRST_RETRY_S)
-    assert store_state(host.state, world.store.now) is StoreState.DEGRADED
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED
     world.settle()
-    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
-    assert host.state.trouble is None
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
+    assert host.state.last_error is None
 
 
 @pytest.mark.parametrize("kind", [LEASE, FOLLOW])
@@ -307,4 +312,4 @@ def test__store_that_answers_only_some_requests__is_degraded(world: World, kind:
                 host.fail(each)
             else:
                 host.answer(each)
-    assert store_state(host.state, world.store.now) is StoreState.DEGRADED
+    assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quaestor_actors.core.secrets.masking import Masker, without_values
+from quaestor_actors.core.secrets.masking import Masker, mask_secrets
 from quaestor_actors.core.secrets.secret_values import select_secrets
 
 SECRETS = ("Tr0ub4dor\\x9-Kq", "a b/c+d&e<f>'g\"h%41$i!~*(z", "Pässwört-€-😀-\u00a0-9", "tab\there  and\\nthere")
@@ -59,13 +59,13 @@ ENCODINGS = {
 def test__encoded_secret__is_masked_and_its_line_stays(encoding):
     for secret in SECRETS:
         line = f"50%25 \\n &lt; [{ENCODINGS[encoding](secret)}] ü\\t"
-        assert without_values(line, [secret]) == "50%25 \\n &lt; [***] ü\\t", secret
+        assert mask_secrets(line, [secret]) == "50%25 \\n &lt; [***] ü\\t", secret
 
 
 @pytest.mark.parametrize("user", ["a", "ab", "abc"])
 @pytest.mark.parametrize("password", ["hunter2", "hunter22", "hunter222", "admin"])
 def test__basic_credentials__keep_no_bit_of_the_password(user, password):
-    shown = without_values(base64.b64encode(f"{user}:{password}".encode()).decode(), [password])
+    shown = mask_secrets(base64.b64encode(f"{user}:{password}".encode()).decode(), [password])
     assert shown == base64.b64encode(f"{user}:".encode()).decode()[: 8 * (len(user) + 1) // 6] + "***"
 
 
@@ -102,7 +102,7 @@ def test__basic_credentials__keep_no_bit_of_the_password(user, password):
 )
 def test__part_of_a_value__is_masked_alone(value, part):
     line = "no login as shop to db:5432 or api.test, type account, with "
-    assert without_values(f"{line}<{part}>", select_secrets([("SETTING", value)])) == f"{line}<***>"
+    assert mask_secrets(f"{line}<{part}>", select_secrets([("SETTING", value)])) == f"{line}<***>"
 
 
 @pytest.mark.parametrize(
@@ -129,13 +129,13 @@ def test__part_of_a_value__is_masked_alone(value, part):
     ],
 )
 def test__secrets_that_overlap_or_are_cut_or_short__leave_no_rest(secrets, line, shown):
-    assert without_values(line, secrets) == shown
+    assert mask_secrets(line, secrets) == shown
 
 
 def test__base64_in_several_lines__is_masked_in_each():
     secret = "".join(f"{number}x" for number in range(60))
     assert {
-        line.rstrip("=")[:3] for line in without_values(base64.encodebytes(secret.encode()).decode(), [secret]).split()
+        line.rstrip("=")[:3] for line in mask_secrets(base64.encodebytes(secret.encode()).decode(), [secret]).split()
     } == {"***"}
 
 

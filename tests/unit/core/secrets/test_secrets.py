@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.secrets.configuration_masking import is_secret, masked, masked_change
+from quaestor_actors.core.secrets.configuration_masking import is_secret, mask_secrets, mask_secrets_in_change
 
 SECRET = (
     *("PASSWORD", "DB_PASS", "dbPassword", "PGPASSWORD", "MYSQL_PWD", "DB_PW", "API_KEY", "apiKey", "SENTRY_DSN"),
@@ -52,7 +52,7 @@ def test__name__tells_whether_its_value_may_be_a_secret(name: str) -> None:
     ],
 )
 def test__text__loses_its_secrets(text: str, expected: str) -> None:
-    assert masked(text) == expected
+    assert mask_secrets(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -71,10 +71,10 @@ def test__text__loses_its_secrets(text: str, expected: str) -> None:
     ],
 )
 def test__text_without_secrets__stays_as_it_is(text: str) -> None:
-    assert masked(text) == text
+    assert mask_secrets(text) == text
 
 
 def test__changed_secret__has_another_mask() -> None:
-    before, after = masked_change("--token A --url http://u:B@h", "--token C --url http://u:B@i")
+    before, after = mask_secrets_in_change("--token A --url http://u:B@h", "--token C --url http://u:B@i")
     assert before == "--token *** --url http://u:***@h"
     assert after == "--token *** (new) --url http://u:***@i"

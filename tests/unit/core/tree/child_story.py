@@ -14,7 +14,7 @@ class ChildStory:
     """A supervisor that has not created its actors yet."""
 
     def __init__(self, specs: Iterable[ChildSpec], intensity: Intensity | None = None) -> None:
-        self.state = child_actors.create(specs, intensity)
+        self.state = child_actors.create_supervisor_state(specs, intensity)
         self.now = 100.0
         self.effects: tuple[child_actors.Effect, ...] = ()
 

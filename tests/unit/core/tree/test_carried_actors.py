@@ -12,11 +12,10 @@ from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
     ANSWER_DEADLINE_S,
-    ASK_EVERY_S,
-    LOST_PROCESS,
+    CARRIER_ENDED_REASON,
+    PING_INTERVAL_S,
     ActorDeadlinePassed,
     ActorState,
-    AskChild,
     ChildAnswered,
     ChildCrashed,
     ChildEnded,
@@ -27,6 +26,7 @@ from quaestor_actors.core.tree.child_actors import (
     CreateChild,
     GiveUp,
     KillChild,
+    PingChild,
     ReportAllStopped,
     RestartRule,
     StartChildren,
@@ -35,9 +35,11 @@ from quaestor_actors.core.tree.child_actors import (
 )
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
-CARRIER = ChildSpec(name="agents", stop_rank=1, stop_deadline_s=5, is_asked=True)
+CARRIER = ChildSpec(name="agents", stop_rank=1, stop_deadline_s=5, needs_pings=True)
 CARRIED = tuple(
-    ChildSpec(name=name, stop_rank=0, stop_deadline_s=50, stop_tries=3, carrier="agents", restart_rule=RestartRule())
+    ChildSpec(
+        name=name, stop_rank=0, stop_deadline_s=50, max_stop_attempts=3, carrier="agents", restart_rule=RestartRule()
+    )
     for name in ("one", "two", "three")
 )
 NAMES = tuple(spec.name for spec in CARRIED)
@@ -72,13 +74,13 @@ def test__crash_of_a_carried_actor__restarts_it_alone_and_does_not_count_for_the
     story.tell(ChildCrashed(name="two", incarnation=1, reason="a bug")).ended("two")
     assert story.created == ["two"]
     assert story.state.children["two"].reason == "a bug; restarted"
-    assert not story.state.given_up
+    assert not story.state.has_given_up
 
 
 def test__end_of_the_carrier__creates_all_again_and_counts_once() -> None:
     story = Story(limit=1).running().ended("agents")
     assert story.created == ["agents", *NAMES]
-    assert {story.state.children[name].reason for name in NAMES} == {LOST_PROCESS}
+    assert {story.state.children[name].reason for name in NAMES} == {CARRIER_ENDED_REASON}
     assert all(story.state.children[name].has_lost_process for name in NAMES)
     assert not any(isinstance(each, GiveUp) for each in story.effects)
 
@@ -93,8 +95,8 @@ def test__carrier_that_backs_off__its_actors_wait_for_it() -> None:
 
 def test__carrier_is_asked__its_answer_counts() -> None:
     story = Story().running()
-    story.tell(ActorDeadlinePassed(), after_s=ASK_EVERY_S)
-    assert story.effects == (AskChild(name="agents"),)
+    story.tell(ActorDeadlinePassed(), after_s=PING_INTERVAL_S)
+    assert story.effects == (PingChild(name="agents"),)
     story.tell(ChildAnswered(name="agents", incarnation=1), after_s=ANSWER_DEADLINE_S - 1)
     story.tell(ActorDeadlinePassed(), after_s=2.0)
     assert story.effects == ()
@@ -102,9 +104,9 @@ def test__carrier_is_asked__its_answer_counts() -> None:
 
 def test__carrier_does_not_answer__it_is_killed_only_if_its_process_sleeps() -> None:
     for used_s, is_killed in ((0.0, True), (1.0, False)):
-        story = Story().running().tell(ActorDeadlinePassed(), after_s=ASK_EVERY_S)
+        story = Story().running().tell(ActorDeadlinePassed(), after_s=PING_INTERVAL_S)
         for second in range(6):
-            activity = ProcessActivity(processor_s=second * used_s, waits=False)
+            activity = ProcessActivity(cpu_s=second * used_s, is_waiting_for_cpu_or_disk=False)
             at = ANSWER_DEADLINE_S if second == 0 else 1.0
             story.tell(ActorDeadlinePassed(activities={"agents": activity}), after_s=at)
             if KillChild(name="agents", incarnation=1) in story.effects:
@@ -116,8 +118,8 @@ def test__carrier_hangs_while_its_actors_start__only_the_carrier_is_killed() -> 
     story = Story().tell(StartChildren()).ready("agents")
     killed: list[str] = []
     for _ in range(30):
-        late = child_actors.overdue(story.state, story.now + 1.0)
-        asleep = dict.fromkeys(late, ProcessActivity(processor_s=0.5, waits=False))
+        late = child_actors.list_overdue_children(story.state, story.now + 1.0)
+        asleep = dict.fromkeys(late, ProcessActivity(cpu_s=0.5, is_waiting_for_cpu_or_disk=False))
         story.tell(ActorDeadlinePassed(activities=asleep), after_s=1.0)
         killed += [each.name for each in story.effects if isinstance(each, KillChild)]
         if killed:
@@ -202,18 +204,22 @@ class CarrierMachine(RuleBasedStateMachine):
     def time_passes(self, seconds: float) -> None:
         self.tell(ActorDeadlinePassed(), after_s=seconds)
 
-    @precondition(lambda self: not self.story.state.stopping)
+    @precondition(lambda self: not self.story.state.is_stopping)
     @rule(names=st.sets(st.sampled_from(NAMES)))
     def configuration_changes(self, names: set[str]) -> None:
         self.tell(ChildrenReconfigured(specs=(CARRIER, *(spec for spec in CARRIED if spec.name in names))))
 
     @rule(leftovers=st.sets(st.sampled_from(NAMES)))
     def supervisor_stops(self, leftovers: set[str]) -> None:
-        self.tell(StopChildren(with_leftovers=frozenset(leftovers)))
+        self.tell(StopChildren(actors_with_leftovers=frozenset(leftovers)))
 
     @invariant()
     def known_actors_exist(self) -> None:
-        known = {n for n, child in self.story.state.children.items() if child.state not in child_actors.ABSENT}
+        known = {
+            n
+            for n, child in self.story.state.children.items()
+            if child.state not in child_actors.STATES_WITHOUT_PROCESS
+        }
         assert known == self.alive.keys()
 
     def teardown(self) -> None:

@@ -76,7 +76,7 @@ def test__crashed_actor_that_does_not_end__is_killed() -> None:
 
 def test__actor_that_is_never_ready__is_killed() -> None:
     story = Story().tell(StartChildren())
-    assert child_actors.next_deadline(story.state) == 100 + child_actors.READY_DEADLINE_S
+    assert child_actors.compute_next_deadline(story.state) == 100 + child_actors.READY_DEADLINE_S
     story.tell(ActorDeadlinePassed(), after_s=child_actors.READY_DEADLINE_S)
     assert {type(effect) for effect in story.effects} == {KillChild}
 
@@ -162,7 +162,9 @@ def test__stop__of_an_actor_that_backs_off__does_not_start_it() -> None:
 
 
 def test__stop__of_nothing__reports_at_once() -> None:
-    assert child_actors.decide(child_actors.create(()), StopChildren(), 0.0)[1] == (ReportAllStopped(),)
+    assert child_actors.decide(child_actors.create_supervisor_state(()), StopChildren(), 0.0)[1] == (
+        ReportAllStopped(),
+    )
 
 
 def test__crash_reported_after_the_end__does_not_prevent_the_restart() -> None:
@@ -194,11 +196,11 @@ def test__reconfigured__added_actor__is_created() -> None:
 
 def test__reconfigured__removed_actor__is_asked_to_stop_and_removed() -> None:
     story = Story().running().tell(ChildrenReconfigured(specs=(REGISTRY, BALANCER)))
-    assert story.effects == (StopChild(name="agent", removed=True),)
+    assert story.effects == (StopChild(name="agent", is_removed=True),)
     assert story.tell(ChildrenReconfigured(specs=(REGISTRY, BALANCER))).effects == ()
     assert story.ended("agent").effects == ()
     assert list(story.state.children) == ["registry", "balancer"]
-    assert story.state.restarts == ()
+    assert story.state.restart_times == ()
 
 
 def test__reconfigured__removed_actor_that_does_not_stop__is_killed() -> None:
@@ -219,7 +221,7 @@ def test__reconfigured__added_again_while_it_stops__is_replaced() -> None:
     )
     assert story.effects == ()
     assert story.ended("agent").effects == (CreateChild(name="agent", incarnation=2),)
-    assert story.state.restarts == ()
+    assert story.state.restart_times == ()
 
 
 def test__reconfigured__while_stopping__changes_nothing() -> None:
@@ -234,7 +236,7 @@ def test__replace__running_actor__stops_and_is_followed_at_once() -> None:
     story.tell(ChildStopped(name="agent", incarnation=1))
     assert story.ended("agent").effects == (CreateChild(name="agent", incarnation=2),)
     child = story.state.children["agent"]
-    assert (child.reason, child.failures, story.state.restarts) == ("another balancer", 0, ())
+    assert (child.reason, child.consecutive_failures, story.state.restart_times) == ("another balancer", 0, ())
 
 
 def test__replace__twice__does_not_kill() -> None:
@@ -252,7 +254,7 @@ def test__replace__starting_actor__is_killed_as_its_first_message_is_outdated() 
 
 def test__replace__starting_actor_that_gets_ready__is_killed_again() -> None:
     story = Story().tell(StartChildren()).tell(ReplaceChild(name="agent", reason="another balancer")).ready("agent")
-    assert child_actors.next_deadline(story.state) is not None
+    assert child_actors.compute_next_deadline(story.state) is not None
     story.tell(ActorDeadlinePassed(), after_s=child_actors.EXIT_DEADLINE_S)
     assert KillChild(name="agent", incarnation=1) in story.effects
 
@@ -348,7 +350,7 @@ class SupervisorMachine(RuleBasedStateMachine):
     @invariant()
     def restarts_stay_within_the_intensity(self) -> None:
         state = self.story.state
-        assert len(state.restarts) <= state.intensity.limit or state.given_up
+        assert len(state.restart_times) <= state.intensity.limit or state.has_given_up
 
     @invariant()
     def stop_is_reported_once(self) -> None:
@@ -356,7 +358,7 @@ class SupervisorMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         """After a request to stop every actor ends, whatever happened before; unless the supervisor gave up."""
-        if self.story.state.given_up:
+        if self.story.state.has_given_up:
             return
         self.tell(StopChildren())
         while self.alive:

@@ -54,7 +54,9 @@ class ChildRestartMachine(RuleBasedStateMachine):
         self.window: list[float] = []
         self.gave_up = False
         self.killed: list[str] = []
-        self.state = replace(child_actors.create(SPECS, Intensity(limit=limit, period_s=PERIOD_S)), backoff=BACKOFF)
+        self.state = replace(
+            child_actors.create_supervisor_state(SPECS, Intensity(limit=limit, period_s=PERIOD_S)), backoff=BACKOFF
+        )
         self.tell(StartChildren())
 
     def tell(self, event: child_actors.Event) -> None:
@@ -131,7 +133,7 @@ class ChildRestartMachine(RuleBasedStateMachine):
 
     @invariant()
     def gives_up_exactly_when_the_limit_is_passed(self) -> None:
-        assert self.state.given_up == self.gave_up
+        assert self.state.has_given_up == self.gave_up
 
 
 TestChildRestarts = ChildRestartMachine.TestCase

@@ -22,11 +22,11 @@ from quaestor_actors.core.tree.child_actors import (
     SupervisorState,
 )
 
-AGENT = ChildSpec(name="agent", stop_rank=0, stop_deadline_s=50, stop_tries=2)
+AGENT = ChildSpec(name="agent", stop_rank=0, stop_deadline_s=50, max_stop_attempts=2)
 
 
 def after(*events: Event) -> tuple[SupervisorState, tuple[Effect, ...]]:
-    state, effects = child_actors.create([AGENT]), ()
+    state, effects = child_actors.create_supervisor_state([AGENT]), ()
     for event in events:
         state, effects = child_actors.decide(state, event, 100.0)
     return state, effects
@@ -57,7 +57,7 @@ def test__end_after_the_stop_report__creates_no_successor() -> None:
 
 def test__end_of_a_removed_actor__its_next_incarnation_is_removed_too() -> None:
     state, effects = after(*RUNNING, ChildrenReconfigured(specs=()), ChildEnded(name="agent", incarnation=1))
-    assert effects == (CreateChild(name="agent", incarnation=2), StopChild(name="agent", removed=True))
+    assert effects == (CreateChild(name="agent", incarnation=2), StopChild(name="agent", is_removed=True))
     state, _ = child_actors.decide(state, ChildStopped(name="agent", incarnation=2), 101.0)
     state, _ = child_actors.decide(state, ChildEnded(name="agent", incarnation=2), 101.0)
     assert not state.children

@@ -41,9 +41,9 @@ class SlowMachine:
 
     def __init__(self, count: int = COUNT, *, start_s: float, hung: frozenset[str] = frozenset()) -> None:
         self.specs = tuple(
-            ChildSpec(name=f"a{n}", stop_rank=0, stop_deadline_s=5.0, stop_tries=3) for n in range(count)
+            ChildSpec(name=f"a{n}", stop_rank=0, stop_deadline_s=5.0, max_stop_attempts=3) for n in range(count)
         )
-        self.state = child_actors.create(self.specs)
+        self.state = child_actors.create_supervisor_state(self.specs)
         self.start_s = start_s
         self.hung = hung
         self.now = 100.0
@@ -83,7 +83,10 @@ class SlowMachine:
     def activities_of(self, names: list[str]) -> Mapping[str, ProcessActivity]:
         waiting = {name for name, _, _ in self.work} - self.hung
         return MappingProxyType(
-            {name: ProcessActivity(processor_s=self.used_s[name], waits=name in waiting) for name in names}
+            {
+                name: ProcessActivity(cpu_s=self.used_s[name], is_waiting_for_cpu_or_disk=name in waiting)
+                for name in names
+            }
         )
 
     def run(self, until_s: float) -> None:
@@ -94,12 +97,14 @@ class SlowMachine:
             if at_work not in self.work:
                 at_work = next((item for item in self.work if item[0] not in self.hung), None)
                 done_at = end if at_work is None else self.now + self.start_s
-            due = child_actors.next_deadline(self.state)
+            due = child_actors.compute_next_deadline(self.state)
             if due is not None and due < done_at:
                 assert due > self.now - 1e-9, "the supervisor would be woken for ever"
                 self.now = due
                 self.tell(
-                    ActorDeadlinePassed(activities=self.activities_of(child_actors.overdue(self.state, self.now)))
+                    ActorDeadlinePassed(
+                        activities=self.activities_of(child_actors.list_overdue_children(self.state, self.now))
+                    )
                 )
                 continue
             self.now = done_at
@@ -152,7 +157,7 @@ def test__hundreds_of_actors_that_stop_slowly__none_is_killed() -> None:
 def test__stop_before_most_are_created__creates_only_those_with_leftover_processes() -> None:
     machine = SlowMachine(start_s=0.2)
     machine.tell(StartChildren())
-    machine.tell(StopChildren(with_leftovers=frozenset({"a3", "a200", "a299"})))
+    machine.tell(StopChildren(actors_with_leftovers=frozenset({"a3", "a200", "a299"})))
     machine.run(600)
     assert machine.has_stopped
     assert machine.created == [f"a{n}" for n in range(8)] + ["a200", "a299"]
@@ -178,28 +183,39 @@ def test__added_actors__wait_for_a_start_slot() -> None:
 
 
 def test__actor_in_an_endless_loop__hangs_after_its_allowance_of_processor_time() -> None:
-    first = hang_detection.judge(None, ProcessActivity(processor_s=9.0, waits=True), members=0, now=10.0)
-    assert first is not None
-    limit_s = 9.0 + hang_detection.ALLOWANCE_S
-    assert hang_detection.judge(first, ProcessActivity(processor_s=limit_s, waits=True), members=0, now=11.0)
-    assert (
-        hang_detection.judge(first, ProcessActivity(processor_s=limit_s + 1, waits=True), members=0, now=11.0) is None
+    first = hang_detection.extend_deadline_unless_hung(
+        None, ProcessActivity(cpu_s=9.0, is_waiting_for_cpu_or_disk=True), members=0, now=10.0
     )
-    assert hang_detection.judge(first, ProcessActivity(processor_s=limit_s + 1, waits=True), members=100, now=11.0)
+    assert first is not None
+    limit_s = 9.0 + hang_detection.CPU_ALLOWANCE_S
+    assert hang_detection.extend_deadline_unless_hung(
+        first, ProcessActivity(cpu_s=limit_s, is_waiting_for_cpu_or_disk=True), members=0, now=11.0
+    )
+    assert (
+        hang_detection.extend_deadline_unless_hung(
+            first, ProcessActivity(cpu_s=limit_s + 1, is_waiting_for_cpu_or_disk=True), members=0, now=11.0
+        )
+        is None
+    )
+    assert hang_detection.extend_deadline_unless_hung(
+        first, ProcessActivity(cpu_s=limit_s + 1, is_waiting_for_cpu_or_disk=True), members=100, now=11.0
+    )
 
 
 def judgements_until_it_hangs(*, supervisor_awake: float = 0.0, late_s: float = 0.0) -> int:
     """Return how often an actor that sleeps is judged until it counts as hanging."""
-    asleep, now, count = ProcessActivity(processor_s=9.0, waits=False), 10.0, 1
-    missed = hang_detection.judge(None, asleep, members=0, now=now)
+    asleep, now, count = ProcessActivity(cpu_s=9.0, is_waiting_for_cpu_or_disk=False), 10.0, 1
+    missed = hang_detection.extend_deadline_unless_hung(None, asleep, members=0, now=now)
     while missed is not None:
-        now, count = missed.judge_again_at + late_s, count + 1
-        missed = hang_detection.judge(missed, asleep, members=0, now=now, supervisor_awake_s=now * supervisor_awake)
+        now, count = missed.next_check_at + late_s, count + 1
+        missed = hang_detection.extend_deadline_unless_hung(
+            missed, asleep, members=0, now=now, supervisor_awake_s=now * supervisor_awake
+        )
     return count
 
 
 def test__actor_that_sleeps__hangs_after_some_seconds_and_later_while_its_supervisor_is_held_up() -> None:
-    assert judgements_until_it_hangs() == 1 + hang_detection.ASLEEP_S
+    assert judgements_until_it_hangs() == 1 + hang_detection.MAX_SLEEP_S
     assert judgements_until_it_hangs(supervisor_awake=1.0) > 20
     assert judgements_until_it_hangs(late_s=5.0) > 20
 
@@ -208,18 +224,18 @@ def test__actor_that_waits_for_a_processor__does_not_hang() -> None:
     missed = None
     for second in range(100):
         # At the moment of each look it sleeps.
-        activity = ProcessActivity(processor_s=9.0, queued_s=0.1 * second, waits=False)
-        missed = hang_detection.judge(missed, activity, members=0, now=10.0 + second)
+        activity = ProcessActivity(cpu_s=9.0, queued_s=0.1 * second, is_waiting_for_cpu_or_disk=False)
+        missed = hang_detection.extend_deadline_unless_hung(missed, activity, members=0, now=10.0 + second)
         assert missed is not None
 
 
 @pytest.mark.parametrize(("work_s", "hangs"), [(0.0, True), (0.001, False)], ids=["dead", "slow"])
 def test__actor_that_waits_for_a_disk__hangs_only_if_it_never_runs(work_s, hangs):
     missed = None
-    for second in range(round(hang_detection.BLOCKED_S) + 1):
+    for second in range(round(hang_detection.MAX_DISK_WAIT_S) + 1):
         assert (missed is None) == (second == 0)
-        activity = ProcessActivity(processor_s=9.0 + work_s * second, waits=True, is_blocked=True)
-        missed = hang_detection.judge(missed, activity, members=0, now=10.0 + second)
+        activity = ProcessActivity(cpu_s=9.0 + work_s * second, is_waiting_for_cpu_or_disk=True, is_blocked=True)
+        missed = hang_detection.extend_deadline_unless_hung(missed, activity, members=0, now=10.0 + second)
     assert (missed is None) == hangs
 
 
@@ -228,7 +244,7 @@ def test__killed_actor_that_does_not_end__is_abandoned_unless_it_waits_for_a_pro
     story = ChildStory([ChildSpec(name="a", stop_rank=0, stop_deadline_s=5.0)]).tell(StartChildren())
     story.tell(ActorDeadlinePassed(), after_s=child_actors.READY_DEADLINE_S)
     assert story.effects == (KillChild(name="a", incarnation=1),)
-    assert child_actors.overdue(story.state, story.now + 1.0) == ["a"]
-    activity = ProcessActivity(processor_s=1.0, waits=True, is_blocked=not is_runnable)
+    assert child_actors.list_overdue_children(story.state, story.now + 1.0) == ["a"]
+    activity = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True, is_blocked=not is_runnable)
     story.tell(ActorDeadlinePassed(activities={"a": activity}), after_s=1.0)
     assert (child_actors.AbandonChild(name="a", incarnation=1) in story.effects) != is_runnable

@@ -22,14 +22,14 @@ from quaestor_actors.core.tree.readiness import (
     TREE_START_S,
     AgentsChanged,
     AnnounceReady,
-    AskRoot,
     BalancerListens,
     Effect,
     Event,
     FeedWatchdog,
-    MembersChanged,
+    MemberStatesChanged,
     NotifyStatus,
-    Readiness,
+    PingRoot,
+    ReadinessState,
     ReloadCompleted,
     RootAnswered,
     TimePassed,
@@ -50,17 +50,17 @@ class Launcher:
 
     def __init__(self, spec: ClusterSpec = SPEC, *, watchdog_interval_s: float | None = None) -> None:
         self.now = 0.0
-        self.state: Readiness = readiness.create(spec, now=0.0, watchdog_interval_s=watchdog_interval_s)
+        self.state: ReadinessState = readiness.create_readiness(spec, now=0.0, watchdog_interval_s=watchdog_interval_s)
 
     def sees(self, event: Event, *, at: float | None = None) -> list[Effect]:
         """Return the effects of an event."""
         self.now = self.now if at is None else at
-        self.state, effects = readiness.decide(self.state, event, self.now)
+        self.state, effects = readiness.decide_readiness(self.state, event, self.now)
         return list(effects)
 
 
-def members(first: MemberState, second: MemberState) -> MembersChanged:
-    return MembersChanged(states={"Worker/1": first, "Worker/2": second})
+def members(first: MemberState, second: MemberState) -> MemberStatesChanged:
+    return MemberStatesChanged(states={"Worker/1": first, "Worker/2": second})
 
 
 def started(spec: ClusterSpec = SPEC) -> Launcher:
@@ -98,10 +98,10 @@ def test__member_that_never_serves__delays_the_start_until_the_deadline_only() -
     launcher = Launcher()
     launcher.sees(RootAnswered())
     launcher.sees(members(SERVING, STARTING), at=2.0)
-    assert readiness.wake_at(launcher.state) == DEADLINE
+    assert readiness.find_next_deadline(launcher.state) == DEADLINE
     assert launcher.sees(TimePassed(), at=DEADLINE - 0.1) == []
     assert launcher.sees(TimePassed(), at=DEADLINE) == [AnnounceReady(status="1/2 members serving")]
-    assert readiness.wake_at(launcher.state) is None
+    assert readiness.find_next_deadline(launcher.state) is None
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test__member_at_rest__does_not_delay_the_start(rest: MemberState, status: st
 def test__no_tree__never_counts_as_started() -> None:
     launcher = Launcher()
     assert launcher.sees(TimePassed(), at=DEADLINE * 10) == [NotifyStatus(status="starting the tree")]
-    assert readiness.wake_at(launcher.state) is None
+    assert readiness.find_next_deadline(launcher.state) is None
     assert launcher.sees(RootAnswered()) == [AnnounceReady(status="0/2 members serving")]
 
 
@@ -134,7 +134,7 @@ def test__status__is_sent_at_most_once_a_period_and_the_last_one_always() -> Non
     assert launcher.sees(members(SERVING, STARTING)) == [NotifyStatus(status="1/2 members serving")]
     assert launcher.sees(members(STARTING, STARTING), at=100.1) == []
     assert launcher.sees(members(FAILED, STARTING), at=100.2) == []
-    assert readiness.wake_at(launcher.state) == 100.0 + STATUS_PERIOD_S
+    assert readiness.find_next_deadline(launcher.state) == 100.0 + STATUS_PERIOD_S
     assert launcher.sees(TimePassed(), at=100.0 + STATUS_PERIOD_S) == [
         NotifyStatus(status="0/2 members serving, 1 failed")
     ]
@@ -145,7 +145,7 @@ def test__status_that_changes_back__is_not_sent() -> None:
     launcher.now = launcher.state.sent_at + 0.1
     launcher.sees(members(SERVING, STARTING))
     assert launcher.sees(members(SERVING, SERVING)) == []
-    assert readiness.wake_at(launcher.state) is None
+    assert readiness.find_next_deadline(launcher.state) is None
 
 
 def test__reload__is_announced_with_the_new_members() -> None:
@@ -166,14 +166,14 @@ def test__reload_during_the_start__does_not_end_it() -> None:
 
 def test__watchdog__is_fed_by_the_next_message_of_the_root() -> None:
     launcher = Launcher(watchdog_interval_s=15.0)
-    assert AskRoot() in launcher.sees(TimePassed())
+    assert PingRoot() in launcher.sees(TimePassed())
     assert FeedWatchdog() in launcher.sees(RootAnswered(), at=0.01)
     assert FeedWatchdog() not in launcher.sees(RootAnswered(), at=0.02)
     launcher.sees(members(SERVING, SERVING))
-    assert readiness.wake_at(launcher.state) == 15.0
+    assert readiness.find_next_deadline(launcher.state) == 15.0
     assert launcher.sees(TimePassed(), at=14.9) == []
-    assert launcher.sees(TimePassed(), at=15.0) == [AskRoot()]
-    assert launcher.sees(TimePassed(), at=30.0) == [AskRoot()]  # a silent root: nothing feeds the watchdog
+    assert launcher.sees(TimePassed(), at=15.0) == [PingRoot()]
+    assert launcher.sees(TimePassed(), at=30.0) == [PingRoot()]  # a silent root: nothing feeds the watchdog
     assert launcher.sees(RootAnswered(), at=31.0) == [FeedWatchdog()]
 
 
@@ -184,7 +184,7 @@ def test__no_watchdog__does_not_ask_the_root() -> None:
 
 STATES = st.dictionaries(st.sampled_from(["Worker/1", "Worker/2", "Other/1"]), st.sampled_from(MemberState))
 EVENTS = st.one_of(
-    st.builds(MembersChanged, states=STATES),
+    st.builds(MemberStatesChanged, states=STATES),
     st.sampled_from([BalancerListens(), RootAnswered(), TimePassed(), TreeLost(what="root actor")]),
 )
 
@@ -198,10 +198,10 @@ def test__any_events__one_announcement_and_no_wakeup_in_the_past(
     for event, later_s in steps:
         effects += launcher.sees(event, at=launcher.now + later_s)
         effects += launcher.sees(TimePassed())
-        wake_at = readiness.wake_at(launcher.state)
+        wake_at = readiness.find_next_deadline(launcher.state)
         assert wake_at is None or wake_at > launcher.now
     assert sum(isinstance(effect, AnnounceReady) for effect in effects) <= 1
-    assert effects.count(FeedWatchdog()) <= effects.count(AskRoot())
+    assert effects.count(FeedWatchdog()) <= effects.count(PingRoot())
 
 
 def chain(*, circle: bool = False) -> ClusterSpec:
@@ -231,20 +231,20 @@ def chain(*, circle: bool = False) -> ClusterSpec:
 
 
 def test__longest_start_and_stop__follow_the_dependencies() -> None:
-    assert readiness.ready_within_s(chain()) == 30.0 + 8.0 + 2.0
-    assert readiness.stopped_within_s(chain()) == (5.0 + 20.0) + (10.0 + 45.0)
-    assert readiness.ended_within_s(chain()) == readiness.stopped_within_s(chain())
+    assert readiness.compute_max_startup_s(chain()) == 30.0 + 8.0 + 2.0
+    assert readiness.compute_max_member_stop_s(chain()) == (5.0 + 20.0) + (10.0 + 45.0)
+    assert readiness.compute_max_shutdown_s(chain()) == readiness.compute_max_member_stop_s(chain())
 
 
 def test__many_agents_and_members__get_more_time_to_start_and_to_end() -> None:
     many = ClusterSpec(name="many", agents=tuple(AgentSpec(agent_type=f"A{n}", process_count=5) for n in range(100)))
-    assert readiness.ended_within_s(many) - readiness.stopped_within_s(many) == 20.0
-    assert readiness.ready_within_s(many) == many.agents[0].startup_deadline_s + 100.0
-    assert readiness.ready_within_s(ClusterSpec(name="empty")) == 0.0
+    assert readiness.compute_max_shutdown_s(many) - readiness.compute_max_member_stop_s(many) == 20.0
+    assert readiness.compute_max_startup_s(many) == many.agents[0].startup_deadline_s + 100.0
+    assert readiness.compute_max_startup_s(ClusterSpec(name="empty")) == 0.0
 
 
 def test__circular_dependencies__still_have_a_longest_start() -> None:
-    assert readiness.ready_within_s(chain(circle=True)) >= 40.0
+    assert readiness.compute_max_startup_s(chain(circle=True)) >= 40.0
 
 
 def waiting_for_db(condition: Condition) -> Launcher:
@@ -262,13 +262,13 @@ def waiting_for_db(condition: Condition) -> Launcher:
 
 @pytest.mark.parametrize("condition", Condition)
 def test__members_whose_dependency_was_given_up__do_not_delay_the_start(condition: Condition) -> None:
-    effects = waiting_for_db(condition).sees(MembersChanged(states={"Db/1": FAILED}))
+    effects = waiting_for_db(condition).sees(MemberStatesChanged(states={"Db/1": FAILED}))
     assert effects == [AnnounceReady(status="0/3 members serving, 1 failed, 2 waiting for Db")]
 
 
 def test__members_whose_dependency_was_met__delay_the_start() -> None:
-    done = MembersChanged(states={"Db/1": MemberState.STOPPED}, completed=frozenset({"Db/1"}))
+    done = MemberStatesChanged(states={"Db/1": MemberState.STOPPED}, completed_members=frozenset({"Db/1"}))
     assert waiting_for_db(Condition.COMPLETED).sees(done) == []
     launcher = waiting_for_db(Condition.SERVING)
     launcher.sees(AgentsChanged(is_waiting={"Web": False}))
-    assert launcher.sees(MembersChanged(states={"Db/1": FAILED})) == []
+    assert launcher.sees(MemberStatesChanged(states={"Db/1": FAILED})) == []

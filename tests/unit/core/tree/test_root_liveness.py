@@ -5,55 +5,57 @@ from __future__ import annotations
 import pytest
 
 from quaestor_actors.core.tree import root_liveness
-from quaestor_actors.core.tree.root_liveness import CHECK_EVERY_S, RootLiveness
+from quaestor_actors.core.tree.root_liveness import CHECK_INTERVAL_S, RootLiveness
 
 AGENTS = 100
-SILENCE_S = root_liveness.SILENCE_S
+SILENCE_S = root_liveness.ROOT_TIMEOUT_S
 
 
 def checked(state: RootLiveness, *, until: float, is_busy: bool = False) -> RootLiveness:
     """Run all checks that are due, until the root counts as hanging or the time is over."""
     now = state.checked_at
-    while now < until and not state.is_over:
-        now = root_liveness.next_check_at(state)
-        state = root_liveness.check(state, now, is_busy=is_busy)
+    while now < until and not state.has_timed_out:
+        now = root_liveness.compute_next_check_time(state)
+        state = root_liveness.check_liveness(state, now, is_busy=is_busy)
     return state
 
 
 def test__root_that_sleeps__hangs_after_the_same_time_however_many_agents_there_are() -> None:
     for agents in (0, 3000):
-        state = checked(root_liveness.begin(agents, 0.0), until=1000.0)
-        assert state.is_over
-        assert SILENCE_S <= state.checked_at < SILENCE_S + CHECK_EVERY_S
+        state = checked(root_liveness.create_root_liveness(agents, 0.0), until=1000.0)
+        assert state.has_timed_out
+        assert SILENCE_S <= state.checked_at < SILENCE_S + CHECK_INTERVAL_S
 
 
 def test__root_that_answers__never_hangs() -> None:
-    state = root_liveness.begin(AGENTS, 0.0)
+    state = root_liveness.create_root_liveness(AGENTS, 0.0)
     for _ in range(1000):
-        state = root_liveness.answered(state)
-        state = root_liveness.check(state, root_liveness.next_check_at(state), is_busy=False)
-        assert state.is_asked
-        state = root_liveness.check(state, root_liveness.next_check_at(state), is_busy=False)
-        assert not state.is_over
+        state = root_liveness.record_answer(state)
+        state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
+        assert state.is_answer_pending
+        state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
+        assert not state.has_timed_out
 
 
 def test__busy_root__gets_more_time_the_more_agents_it_has() -> None:
-    few, many = (checked(root_liveness.begin(count, 0.0), until=1e6, is_busy=True) for count in (0, AGENTS))
-    assert few.checked_at == pytest.approx(SILENCE_S / root_liveness.BUSY_SHARE, abs=CHECK_EVERY_S)
-    assert many.checked_at == pytest.approx(2 * few.checked_at, abs=CHECK_EVERY_S)
+    few, many = (
+        checked(root_liveness.create_root_liveness(count, 0.0), until=1e6, is_busy=True) for count in (0, AGENTS)
+    )
+    assert few.checked_at == pytest.approx(SILENCE_S / root_liveness.BUSY_SHARE, abs=CHECK_INTERVAL_S)
+    assert many.checked_at == pytest.approx(2 * few.checked_at, abs=CHECK_INTERVAL_S)
 
 
 def test__suspended_launcher__does_not_blame_the_root() -> None:
-    state = root_liveness.check(root_liveness.begin(0, 0.0), 3600.0, is_busy=False)
-    assert not state.is_over
-    assert checked(state, until=7200.0).is_over
+    state = root_liveness.check_liveness(root_liveness.create_root_liveness(0, 0.0), 3600.0, is_busy=False)
+    assert not state.has_timed_out
+    assert checked(state, until=7200.0).has_timed_out
 
 
 def test__administrator__is_asked_now_and_then__and_hangs_if_it_stays_silent() -> None:
-    state, asked = root_liveness.begin_with_admin(0.0), 0
+    state, asked = root_liveness.create_admin_liveness(0.0), 0
     while state.checked_at < 100.0:
-        state = root_liveness.check(state, root_liveness.next_check_at(state), is_busy=False)
-        if state.is_asked:
-            asked, state = asked + 1, root_liveness.answered(state)
-    assert asked == pytest.approx(100 / root_liveness.ADMIN_REST_S, abs=3)
-    assert 100 + root_liveness.ADMIN_SILENCE_S <= checked(state, until=1000.0).checked_at < 125
+        state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
+        if state.is_answer_pending:
+            asked, state = asked + 1, root_liveness.record_answer(state)
+    assert asked == pytest.approx(100 / root_liveness.ADMIN_PING_INTERVAL_S, abs=3)
+    assert 100 + root_liveness.ADMIN_TIMEOUT_S <= checked(state, until=1000.0).checked_at < 125

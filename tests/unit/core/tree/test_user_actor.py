@@ -8,18 +8,23 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.core.agent.state import Phase
+from quaestor_actors.core.agent.state import AgentPhase
 from quaestor_actors.core.changes import plan
-from quaestor_actors.core.changes.plan import Action
+from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.core.hosts import finding, membership
-from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
-from quaestor_actors.core.hosts.membership import HostState, Membership
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.hosts.membership import HostMembership, HostPresence
 from quaestor_actors.core.restart import Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpec
 from quaestor_actors.core.tree import cluster_agents
-from quaestor_actors.core.tree.child_actors import ActorState, Child, ChildSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, EndCluster, StartAgentAfresh
-from quaestor_actors.core.tree.user_actor_hosts import actors_here, hosts_of, lacking, runs_here
+from quaestor_actors.core.tree.child_actors import ActorState, ChildActor, ChildSpec
+from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, RestartAgent, StopWholeCluster
+from quaestor_actors.core.tree.user_actor_hosts import (
+    list_missing_capabilities,
+    runs_on_this_host,
+    select_actor_hosts,
+    select_local_actors,
+)
 
 NAMES = ("a1", "a2", "a3")
 SKILLS = ("camera", "gpu", "disk")
@@ -39,108 +44,108 @@ def test__hosts__are_the_named_ones_with_all_required_capabilities(
 ) -> None:
     hosts = tuple(replace(host, capabilities=skills) for host, skills in zip(HOSTS, able, strict=True))
     actor = replace(ACTOR, hosts=named, requires=required)
-    found = hosts_of(actor, hosts)
+    found = select_actor_hosts(actor, hosts)
     expected = [
         host.name for host in hosts if set(required) <= set(host.capabilities) and host.name in (named or NAMES)
     ]
     assert list(found) == expected
     spec = ClusterSpec(name="c", hosts=hosts, actors=(actor,))
     # Each host decides by itself, and all come to the same result.
-    assert [name for name in NAMES if runs_here(actor, replace(spec, host=name))] == expected
+    assert [name for name in NAMES if runs_on_this_host(actor, replace(spec, host=name))] == expected
 
 
 @given(some_hosts, some_skills)
 def test__one_machine__runs_every_actor(named: tuple[str, ...], required: tuple[str, ...]) -> None:
     spec = ClusterSpec(name="c", actors=(replace(ACTOR, hosts=named, requires=required),))
-    assert list(actors_here(spec)) == ["T"]
+    assert list(select_local_actors(spec)) == ["T"]
 
 
 def test__lacking__names_each_capability_once_in_order() -> None:
-    assert lacking(("gpu", "camera", "gpu"), {"camera"}) == ("gpu",)
+    assert list_missing_capabilities(("gpu", "camera", "gpu"), {"camera"}) == ("gpu",)
 
 
 # Finding them by name
 
 
-def child(state: ActorState) -> Child:
-    return Child(spec=ChildSpec(name="actor/T", stop_rank=0, stop_deadline_s=1), state=state, reason="why")
+def child(state: ActorState) -> ChildActor:
+    return ChildActor(spec=ChildSpec(name="actor/T", stop_rank=0, stop_deadline_s=1), state=state, reason="why")
 
 
 @pytest.mark.parametrize(
     ("state", "trouble"),
     [
         (ActorState.RUNNING, None),
-        (ActorState.PENDING, Trouble.AWAY),
-        (ActorState.STARTING, Trouble.AWAY),
-        (ActorState.CRASHED, Trouble.AWAY),
-        (ActorState.BACKING_OFF, Trouble.AWAY),
-        (ActorState.STOPPING, Trouble.ENDED),
-        (ActorState.STOPPED, Trouble.ENDED),
-        (ActorState.DONE, Trouble.ENDED),
-        (ActorState.FAILED, Trouble.ENDED),
+        (ActorState.PENDING, ActorProblem.AWAY),
+        (ActorState.STARTING, ActorProblem.AWAY),
+        (ActorState.CRASHED, ActorProblem.AWAY),
+        (ActorState.BACKING_OFF, ActorProblem.AWAY),
+        (ActorState.STOPPING, ActorProblem.ENDED),
+        (ActorState.STOPPED, ActorProblem.ENDED),
+        (ActorState.DONE, ActorProblem.ENDED),
+        (ActorState.FAILED, ActorProblem.ENDED),
     ],
 )
-def test__standing__distinguishes_temporary_from_final_trouble(state: ActorState, trouble: Trouble | None) -> None:
-    found = finding.standing_of("T", child(state), ["T"])
+def test__standing__distinguishes_temporary_from_final_trouble(state: ActorState, trouble: ActorProblem | None) -> None:
+    found = finding.check_actor_availability("T", child(state), ["T"])
     assert found.trouble is trouble
     assert found.reason.endswith(": why") == (trouble is not None)
 
 
 def test__standing__actor_that_is_being_replaced__is_only_away() -> None:
-    going = replace(child(ActorState.STOPPING), replacing=True)
-    assert finding.standing_of("T", going, ["T"]).trouble is Trouble.AWAY
+    going = replace(child(ActorState.STOPPING), is_being_replaced=True)
+    assert finding.check_actor_availability("T", going, ["T"]).trouble is ActorProblem.AWAY
 
 
 def test__standing__unknown_actor__lists_the_known_ones() -> None:
-    assert finding.standing_of("X", None, ["T", "S"]) == ActorStanding(
-        trouble=Trouble.UNKNOWN, reason="there is no actor X; there are: S, T"
+    assert finding.check_actor_availability("X", None, ["T", "S"]) == ActorAvailability(
+        trouble=ActorProblem.UNKNOWN, reason="there is no actor X; there are: S, T"
     )
-    assert finding.standing_of("X", None, []).reason == "there is no actor X; there are: none"
-    many = finding.standing_of("X", None, [f"T{number}" for number in range(20)])
+    assert finding.check_actor_availability("X", None, []).reason == "there is no actor X; there are: none"
+    many = finding.check_actor_availability("X", None, [f"T{number}" for number in range(20)])
     assert many.reason.endswith("T15, ...")
 
 
-WORKS = ActorStanding()
-UNKNOWN = ActorStanding(trouble=Trouble.UNKNOWN, reason="there is none")
-AWAY = ActorStanding(trouble=Trouble.AWAY, reason="it is starting")
-ENDED = ActorStanding(trouble=Trouble.ENDED, reason="it was given up")
+WORKS = ActorAvailability()
+UNKNOWN = ActorAvailability(trouble=ActorProblem.UNKNOWN, reason="there is none")
+AWAY = ActorAvailability(trouble=ActorProblem.AWAY, reason="it is starting")
+ENDED = ActorAvailability(trouble=ActorProblem.ENDED, reason="it was given up")
 
 
-def hosts(**states: HostState) -> Membership:
-    known = membership.create({name: f"{name}:1" for name in ("a1", *states)}, own="a1", now=0.0)
+def hosts(**states: HostPresence) -> HostMembership:
+    known = membership.create_membership({name: f"{name}:1" for name in ("a1", *states)}, own="a1", now=0.0)
     found = {
-        name: replace(host, state=states.get(name, HostState.HERE), reason="" if name == "a1" else "its reason")
+        name: replace(host, state=states.get(name, HostPresence.HERE), reason="" if name == "a1" else "its reason")
         for name, host in known.hosts.items()
     }
-    return Membership(hosts=found)
+    return HostMembership(hosts=found)
 
 
-def anywhere(known: Membership, **answers: ActorStanding) -> tuple[str, Trouble | None, str]:
+def anywhere(known: HostMembership, **answers: ActorAvailability) -> tuple[str, ActorProblem | None, str]:
     others = [host for name, host in known.hosts.items() if name != "a1"]
-    name, standing = finding.on_any_host("T", others, answers)
+    name, standing = finding.find_actor_on_any_host("T", others, answers)
     return name, standing.trouble, standing.reason
 
 
 def test__anywhere__is_the_first_host_on_which_the_actor_runs() -> None:
-    known = hosts(a2=HostState.JOINED, a3=HostState.JOINED, a4=HostState.LOST)
+    known = hosts(a2=HostPresence.JOINED, a3=HostPresence.JOINED, a4=HostPresence.LOST)
     assert anywhere(known, a2=WORKS, a3=WORKS) == ("a2", None, "")
     assert anywhere(known, a2=AWAY, a3=WORKS) == ("a3", None, "")
-    assert anywhere(known, a2=ENDED, a3=AWAY) == ("", Trouble.AWAY, "it is starting")
-    assert anywhere(known, a2=UNKNOWN, a3=ENDED) == ("", Trouble.ENDED, "it was given up")
+    assert anywhere(known, a2=ENDED, a3=AWAY) == ("", ActorProblem.AWAY, "it is starting")
+    assert anywhere(known, a2=UNKNOWN, a3=ENDED) == ("", ActorProblem.ENDED, "it was given up")
 
 
 def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None:
-    known = hosts(a2=HostState.JOINED, a3=HostState.LOST)
+    known = hosts(a2=HostPresence.JOINED, a3=HostPresence.LOST)
     assert anywhere(known, a2=UNKNOWN) == (
         "",
-        Trouble.LOST,
+        ActorProblem.LOST,
         "no host that answers has an actor T; a3 is lost: its reason",
     )
     _, trouble, reason = anywhere(known)
-    assert trouble is Trouble.AWAY
+    assert trouble is ActorProblem.AWAY
     assert reason.endswith("T; a2 is there, and does not answer (its reason); a3 is lost: its reason")
-    assert anywhere(hosts(a2=HostState.JOINED), a2=UNKNOWN)[1:] == (
-        Trouble.UNKNOWN,
+    assert anywhere(hosts(a2=HostPresence.JOINED), a2=UNKNOWN)[1:] == (
+        ActorProblem.UNKNOWN,
         "there is no actor T on any host",
     )
 
@@ -148,17 +153,17 @@ def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None
 @pytest.mark.parametrize(
     ("state", "answer", "trouble"),
     [
-        (HostState.JOINED, WORKS, None),
-        (HostState.JOINED, UNKNOWN, Trouble.UNKNOWN),
-        (HostState.JOINED, None, Trouble.AWAY),
-        (HostState.AWAITED, None, Trouble.AWAY),
-        (HostState.LOST, None, Trouble.LOST),
+        (HostPresence.JOINED, WORKS, None),
+        (HostPresence.JOINED, UNKNOWN, ActorProblem.UNKNOWN),
+        (HostPresence.JOINED, None, ActorProblem.AWAY),
+        (HostPresence.AWAITED, None, ActorProblem.AWAY),
+        (HostPresence.LOST, None, ActorProblem.LOST),
     ],
 )
 def test__on_one_host__is_its_answer_or_why_there_is_none(
-    state: HostState, answer: ActorStanding | None, trouble: Trouble | None
+    state: HostPresence, answer: ActorAvailability | None, trouble: ActorProblem | None
 ) -> None:
-    assert finding.on_one_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
+    assert finding.find_actor_on_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
 
 
 # Among the agents
@@ -172,29 +177,31 @@ TWO = ClusterSpec(
 
 
 def given_up(name: str, spec: ClusterSpec = TWO) -> tuple[cluster_agents.Effect, ...]:
-    report = AgentReport(phase=Phase.GAVE_UP, reason="why")
-    return cluster_agents.decide(cluster_agents.create(spec), AgentReported(agent=name, report=report), 1.0)[1]
+    report = AgentReport(phase=AgentPhase.GAVE_UP, reason="why")
+    return cluster_agents.decide(
+        cluster_agents.create_cluster_agents(spec), AgentReported(agent=name, report=report), 1.0
+    )[1]
 
 
 def test__given_up__starts_afresh_within_the_intensity_of_the_cluster() -> None:
     reason = "actor T was given up and is started afresh: why"
-    assert given_up("T") == (StartAgentAfresh(agent="T", reason=reason),)
+    assert given_up("T") == (RestartAgent(agent="T", reason=reason),)
     assert given_up("T", replace(TWO, intensity=Intensity(limit=0, period_s=60))) == ()
     together = given_up("A", replace(TWO, strategy=Strategy.ONE_FOR_ALL))
-    assert [effect.agent for effect in together if isinstance(effect, StartAgentAfresh)] == ["A", "T", "U"]
+    assert [effect.agent for effect in together if isinstance(effect, RestartAgent)] == ["A", "T", "U"]
 
 
 def test__given_up__essential__ends_the_cluster() -> None:
-    assert given_up("U") == (EndCluster(reason="the essential actor U was given up: why", failed=True),)
+    assert given_up("U") == (StopWholeCluster(reason="the essential actor U was given up: why", is_failure=True),)
 
 
 def test__actors_of_other_hosts__are_not_among_the_agents() -> None:
     spec = replace(TWO, hosts=HOSTS, host="a1", actors=(replace(ACTOR, hosts=("a2",)),))
-    assert list(cluster_agents.create(spec).agents) == ["A"]
+    assert list(cluster_agents.create_cluster_agents(spec).agents) == ["A"]
 
 
 def test__agent_replaced_by_an_actor_of_its_name__is_called_an_actor() -> None:
-    before = cluster_agents.create(replace(TWO, agents=(AgentSpec(agent_type="T"),), actors=()))
+    before = cluster_agents.create_cluster_agents(replace(TWO, agents=(AgentSpec(agent_type="T"),), actors=()))
     after, _ = cluster_agents.decide(before, cluster_agents.ClusterReconfigured(spec=TWO), 1.0)
     assert after.agents["T"].noun == "actor"
 
@@ -202,16 +209,16 @@ def test__agent_replaced_by_an_actor_of_its_name__is_called_an_actor() -> None:
 # A changed configuration
 
 
-def actions(old: ActorSpec | None, new: ActorSpec | None) -> list[Action]:
+def actions(old: ActorSpec | None, new: ActorSpec | None) -> list[PlanAction]:
     before, after = (replace(TWO, actors=() if each is None else (each,)) for each in (old, new))
-    found = plan.diff(before, after)
+    found = plan.build_plan(before, after)
     assert found.refusal is None
     return list(found.actions)
 
 
 def test__plan__added_removed_replaced_and_changed_actors() -> None:
-    assert actions(None, ACTOR) == [Action(subject="T", verb="start", detail="actor, added")]
-    assert actions(ACTOR, None) == [Action(subject="T", verb="stop", detail="actor, no longer configured here")]
+    assert actions(None, ACTOR) == [PlanAction(subject="T", verb="start", detail="actor, added")]
+    assert actions(ACTOR, None) == [PlanAction(subject="T", verb="stop", detail="actor, no longer configured here")]
     for changes, line in (
         ({"settings": {"a": 1}}, "replace  T: actor, settings: a added"),
         (
@@ -226,10 +233,10 @@ def test__plan__added_removed_replaced_and_changed_actors() -> None:
 def test__plan__changed_capabilities__move_actors() -> None:
     able = replace(HOSTS[0], capabilities=("gpu",))
     old = ClusterSpec(name="c", hosts=HOSTS, host="a1", actors=(replace(ACTOR, requires=("gpu",)),))
-    found = plan.diff(old, replace(old, hosts=(able, *HOSTS[1:])))
+    found = plan.build_plan(old, replace(old, hosts=(able, *HOSTS[1:])))
     assert (found.refusal, [str(action) for action in found.actions]) == (
         None,
         ["change   c: hosts.a1.capabilities: not set -> gpu", "start    T: actor, added"],
     )
-    elsewhere = plan.diff(replace(old, host="a2"), replace(old, host="a2", hosts=(able, *HOSTS[1:])))
+    elsewhere = plan.build_plan(replace(old, host="a2"), replace(old, host="a2", hosts=(able, *HOSTS[1:])))
     assert [str(action) for action in elsewhere.actions] == ["change   c: hosts.a1.capabilities: not set -> gpu"]

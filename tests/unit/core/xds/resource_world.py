@@ -5,31 +5,31 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from quaestor_actors.core.xds.stream import (
-    ALL,
+    WILDCARD,
     DeltaRequest,
-    Kind,
-    Request,
-    Response,
-    Stream,
-    heard,
-    next_response,
+    ResourceKind,
+    StateOfWorldRequest,
+    XdsResponse,
+    XdsStreamState,
+    apply_request,
+    plan_next_response,
 )
 
-WHOLE = (Kind.CLUSTER, Kind.LISTENER)
+WHOLE = (ResourceKind.CLUSTER, ResourceKind.LISTENER)
 
 
 class World:
     """Resources with versions. Names that are not there have the version `none`, as services without members do."""
 
     def __init__(self) -> None:
-        self.versions: dict[Kind, dict[str, str]] = {kind: {} for kind in Kind}
+        self.versions: dict[ResourceKind, dict[str, str]] = {kind: {} for kind in ResourceKind}
         self.is_known = True
 
-    def names(self, kind: Kind) -> Collection[str] | None:
+    def list_names(self, kind: ResourceKind) -> Collection[str] | None:
         return self.versions[kind].keys() if self.is_known else None
 
-    def version(self, kind: Kind, name: str) -> str | None:
-        return self.versions[kind].get(name, "none") if self.is_known or kind is Kind.LISTENER else None
+    def get_version(self, kind: ResourceKind, name: str) -> str | None:
+        return self.versions[kind].get(name, "none") if self.is_known or kind is ResourceKind.LISTENER else None
 
 
 class Client:
@@ -38,40 +38,40 @@ class Client:
     def __init__(self, world: World, *, is_delta: bool) -> None:
         self.world = world
         self.is_delta = is_delta
-        self.has: dict[Kind, dict[str, str]] = {kind: {} for kind in Kind}
-        self.follows: dict[Kind, set[str]] = {}
-        self.follows_all: set[Kind] = set()
+        self.has: dict[ResourceKind, dict[str, str]] = {kind: {} for kind in ResourceKind}
+        self.follows: dict[ResourceKind, set[str]] = {}
+        self.follows_all: set[ResourceKind] = set()
         """The kinds of which the client named nothing at first, and so follows all."""
         self.connect()
 
     def connect(self) -> None:
         """Open a new stream, and ask for everything again."""
-        self.stream = Stream(is_delta=self.is_delta)
-        self.nonces = dict.fromkeys(Kind, "")
-        self.received: list[Response] = []
+        self.stream = XdsStreamState(is_delta=self.is_delta)
+        self.nonces = dict.fromkeys(ResourceKind, "")
+        self.received: list[XdsResponse] = []
         # On a new stream, a request without names means all resources again.
         self.follows = {kind: names for kind, names in self.follows.items() if names or kind in self.follows_all}
         for kind, names in self.follows.items():
             if kind in self.follows_all and names:
-                names.add(ALL)
+                names.add(WILDCARD)
             self._ask(kind, subscribed=names, versions=self.has[kind])
 
-    def follow(self, kind: Kind, *names: str) -> None:
+    def follow(self, kind: ResourceKind, *names: str) -> None:
         """Follow exactly these resources; for a first request, none means all."""
         wanted, before = set(names), self.follows.get(kind, set())
         if kind not in self.follows and not names and kind in WHOLE:
             self.follows_all.add(kind)
-        elif (names and not self.is_delta) or ALL in before - wanted:
+        elif (names and not self.is_delta) or WILDCARD in before - wanted:
             self.follows_all.discard(kind)
         self.follows[kind] = wanted
-        dropped = self.has[kind].keys() - wanted if ALL in before - wanted else before - wanted
+        dropped = self.has[kind].keys() - wanted if WILDCARD in before - wanted else before - wanted
         for name in dropped:
             self.has[kind].pop(name, None)
         self._ask(kind, subscribed=wanted - before, unsubscribed=before - wanted)
 
     def _ask(
         self,
-        kind: Kind,
+        kind: ResourceKind,
         *,
         subscribed: Collection[str] = (),
         unsubscribed: Collection[str] = (),
@@ -79,23 +79,23 @@ class Client:
         error: str = "",
     ) -> None:
         nonce = self.nonces[kind]
-        request: Request | DeltaRequest = (
+        request: StateOfWorldRequest | DeltaRequest = (
             DeltaRequest(
                 kind=kind,
-                subscribed=subscribed,
-                unsubscribed=unsubscribed,
+                subscribed_names=subscribed,
+                unsubscribed_names=unsubscribed,
                 versions=versions or {},
                 nonce=nonce,
                 error=error,
             )
             if self.is_delta
-            else Request(kind=kind, names=self.follows[kind], nonce=nonce, error=error)
+            else StateOfWorldRequest(kind=kind, names=self.follows[kind], nonce=nonce, error=error)
         )
-        self.stream, self.rejected = heard(self.stream, request)
+        self.stream, self.rejected = apply_request(self.stream, request)
 
-    def receive(self, *, error: str = "") -> Response | None:
+    def receive(self, *, error: str = "") -> XdsResponse | None:
         """Take the next response, if there is one, and accept or reject it."""
-        found = next_response(self.stream, self.world)
+        found = plan_next_response(self.stream, self.world)
         if found is None:
             return None
         self.stream, response = found
@@ -105,13 +105,13 @@ class Client:
         if not error:
             if kind in WHOLE and not self.is_delta:
                 self.has[kind] = {}
-            self.has[kind] |= {name: str(self.world.version(kind, name)) for name in response.names}
-            for name in response.removed if self.is_delta else ():
+            self.has[kind] |= {name: str(self.world.get_version(kind, name)) for name in response.names}
+            for name in response.removed_names if self.is_delta else ():
                 self.has[kind].pop(name, None)
         self._ask(kind, error=error)
         return response
 
-    def catch_up(self) -> list[Response]:
+    def catch_up(self) -> list[XdsResponse]:
         """Take and accept all responses."""
         found = []
         while (response := self.receive()) is not None:
@@ -119,11 +119,11 @@ class Client:
             assert len(found) < 10, "the responses never end"
         return found
 
-    def should_have(self, kind: Kind) -> dict[str, str]:
+    def should_have(self, kind: ResourceKind) -> dict[str, str]:
         """Return what the client has to have when it has caught up."""
         names = self.follows.get(kind)
         if names is None:
             return {}
-        follows_all = ALL in names or kind in self.follows_all
-        wanted = names - {ALL} | (set(self.world.versions[kind]) if follows_all else set())
-        return {name: str(self.world.version(kind, name)) for name in wanted}
+        follows_all = WILDCARD in names or kind in self.follows_all
+        wanted = names - {WILDCARD} | (set(self.world.versions[kind]) if follows_all else set())
+        return {name: str(self.world.get_version(kind, name)) for name in wanted}

@@ -5,16 +5,22 @@ from __future__ import annotations
 import pytest
 from support.xds_clients import ENVOY, GRPC, NODE, member, service
 
-from quaestor_actors.core.xds.localities import MEASURED, Member, Policy, choose_policy, localities
-from quaestor_actors.core.xds.names import resource_name
+from quaestor_actors.core.xds.localities import (
+    ORCA_LOCALITY,
+    XdsBalancingPolicy,
+    XdsEndpoint,
+    build_localities,
+    choose_policy,
+)
+from quaestor_actors.core.xds.names import build_resource_name
 
 
-def weights(*members: Member, affinity_key: str | None = None) -> dict[str, int]:
-    return {each.name: each.weight for each in localities(service(*members, affinity_key=affinity_key), GRPC)}
+def weights(*members: XdsEndpoint, affinity_key: str | None = None) -> dict[str, int]:
+    return {each.name: each.weight for each in build_localities(service(*members, affinity_key=affinity_key), GRPC)}
 
 
 def test__equal_members__take_turns() -> None:
-    (found,) = localities(service(member(2), member(1), member(3)), GRPC)
+    (found,) = build_localities(service(member(2), member(1), member(3)), GRPC)
     assert found.members == (("10.0.0.1", 1), ("10.0.0.1", 2), ("10.0.0.1", 3))
 
 
@@ -24,8 +30,8 @@ def test__unequal_members__get_calls_by_their_weights() -> None:
 
 def test__members_with_orca__are_weighed_by_clients_that_can() -> None:
     members = [member(1, 1.0, reports_orca=True), member(2, 3.0, reports_orca=True), member(3, 1.0)]
-    assert weights(*members) == {MEASURED: 400, "weight-100": 100}
-    assert {each.weight: len(each.members) for each in localities(service(*members), NODE)} == {200: 2, 300: 1}
+    assert weights(*members) == {ORCA_LOCALITY: 400, "weight-100": 100}
+    assert {each.weight: len(each.members) for each in build_localities(service(*members), NODE)} == {200: 2, 300: 1}
 
 
 def test__address_that_comes_twice__counts_once() -> None:
@@ -44,7 +50,7 @@ def test__no_members__have_no_localities() -> None:
 
 def test__member_that_counts_no_failures_or_is_restricted__has_a_locality_to_itself() -> None:
     members = member(1, counts_failures=False), member(2, share=0.1, reports_orca=True), member(3, reports_orca=True)
-    assert weights(*members) == {"10.0.0.1:1": 100, "10.0.0.1:2": 10, MEASURED: 100}
+    assert weights(*members) == {"10.0.0.1:1": 100, "10.0.0.1:2": 10, ORCA_LOCALITY: 100}
 
 
 def test__ejected_member__is_left_out_unless_there_is_no_other() -> None:
@@ -58,21 +64,24 @@ def test__affinity__heeds_shares_and_no_weights() -> None:
 
 
 def test__members_on_the_preferred_host__come_first() -> None:
-    found = localities(service(member(1), member(2, host="10.0.0.2")), GRPC, preferred_host="10.0.0.2")
+    found = build_localities(service(member(1), member(2, host="10.0.0.2")), GRPC, preferred_host="10.0.0.2")
     assert [(each.priority, each.members) for each in found] == [(0, (("10.0.0.2", 2),)), (1, (("10.0.0.1", 1),))]
     assert len({each.name for each in found}) == 2
 
 
 def test__policy__heeds_localities_only_where_it_has_to() -> None:
     equal, unequal = service(member(1), member(2), member(3, share=0)), service(member(1), member(2, share=0.5))
-    assert [choose_policy(each, GRPC) for each in (equal, unequal)] == [Policy.LEAST_REQUEST, Policy.BY_LOCALITY]
-    assert choose_policy(unequal, ENVOY) is Policy.LEAST_REQUEST
-    assert choose_policy(service(member(1), is_measured=True), ENVOY) is Policy.BY_LOCALITY
-    assert choose_policy(service(affinity_key="user", is_measured=True), GRPC) is Policy.RING_HASH
+    assert [choose_policy(each, GRPC) for each in (equal, unequal)] == [
+        XdsBalancingPolicy.LEAST_REQUEST,
+        XdsBalancingPolicy.BY_LOCALITY,
+    ]
+    assert choose_policy(unequal, ENVOY) is XdsBalancingPolicy.LEAST_REQUEST
+    assert choose_policy(service(member(1), has_orca_members=True), ENVOY) is XdsBalancingPolicy.BY_LOCALITY
+    assert choose_policy(service(affinity_key="user", has_orca_members=True), GRPC) is XdsBalancingPolicy.RING_HASH
 
 
 @pytest.mark.parametrize(
     ("scope", "service", "name"), [("", "A", "A"), ("prod", "A", "prod/A"), ("", "a/b", "/a/b"), ("s", "a/b", "s/a/b")]
 )
 def test__service__has_one_name(scope: str, service: str, name: str) -> None:
-    assert resource_name(scope, service) == name
+    assert build_resource_name(scope, service) == name

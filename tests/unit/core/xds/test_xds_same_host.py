@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from support.xds_clients import member
 
-from quaestor_actors.core.balancing.ejection import Calls
-from quaestor_actors.core.xds.localities import Member
+from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.xds.localities import XdsEndpoint
 from quaestor_actors.core.xds.same_host import (
-    HERE,
-    LONGEST_SPILL_S,
-    Spill,
-    find_failing,
+    MAX_SPILL_S,
+    OWN_HOST,
+    Spillover,
+    find_failing_members,
     find_preferring_hosts,
-    host_of,
-    update_spills,
+    identify_host,
+    update_spillovers,
 )
 
 FIRST, SECOND, FAR = member(1, host="a"), member(2, host="a"), member(3, host="b")
@@ -21,13 +21,13 @@ MEMBERS = FIRST, SECOND, FAR
 
 
 def test__all_addresses_of_the_balancers_machine__are_one_host() -> None:
-    hosts = [host_of(each, {"10.0.0.1"}) for each in ("127.0.0.1", "::1", "10.0.0.1", "10.0.0.2")]
-    assert hosts == [HERE, HERE, HERE, "10.0.0.2"]
+    hosts = [identify_host(each, {"10.0.0.1"}) for each in ("127.0.0.1", "::1", "10.0.0.1", "10.0.0.2")]
+    assert hosts == [OWN_HOST, OWN_HOST, OWN_HOST, "10.0.0.2"]
 
 
 def test__host__spills_when_all_its_members_are_overloaded() -> None:
-    def preferring(*overloaded: Member) -> frozenset[str]:
-        spills = update_spills({}, MEMBERS, {each.location for each in overloaded}, now=0)
+    def preferring(*overloaded: XdsEndpoint) -> frozenset[str]:
+        spills = update_spillovers({}, MEMBERS, {each.location for each in overloaded}, now=0)
         return find_preferring_hosts(spills, MEMBERS, now=0)
 
     assert preferring(FIRST) == {"a", "b"}
@@ -39,19 +39,19 @@ def test__restricted_member__is_not_preferred() -> None:
 
 
 def test__spill__lasts_longer_each_time_that_it_ends_too_early() -> None:
-    spills: dict[str, Spill] = {}
+    spills: dict[str, Spillover] = {}
     now, lengths = 0, []
-    for calm_s in (0, 0, 0, 0, 0, 0, int(LONGEST_SPILL_S) + 1):
+    for calm_s in (0, 0, 0, 0, 0, 0, int(MAX_SPILL_S) + 1):
         now = began = now + calm_s
-        spills = update_spills(spills, MEMBERS, {FAR.location}, now=now)
+        spills = update_spillovers(spills, MEMBERS, {FAR.location}, now=now)
         while "b" not in find_preferring_hosts(spills, MEMBERS, now=now):
             now += 1
-            spills = update_spills(spills, MEMBERS, (), now=now)
+            spills = update_spillovers(spills, MEMBERS, (), now=now)
         lengths.append(now - began)
     assert lengths == [2, 4, 8, 16, 30, 30, 2]
 
 
 def test__member__is_failing_until_other_hosts_fail_alike() -> None:
-    calls = {FIRST.location: Calls(20, 10), SECOND.location: Calls(2, 2), FAR.location: Calls()}
-    assert find_failing(MEMBERS, calls) == {FIRST.location}
-    assert find_failing(MEMBERS, calls | {FAR.location: Calls(20, 10)}) == set()
+    calls = {FIRST.location: CallCounts(20, 10), SECOND.location: CallCounts(2, 2), FAR.location: CallCounts()}
+    assert find_failing_members(MEMBERS, calls) == {FIRST.location}
+    assert find_failing_members(MEMBERS, calls | {FAR.location: CallCounts(20, 10)}) == set()

@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from unit.core.xds.resource_world import Client, World
 
-from quaestor_actors.core.xds.stream import ALL, Kind
+from quaestor_actors.core.xds.stream import WILDCARD, ResourceKind
 
-KINDS = st.sampled_from(Kind)
+KINDS = st.sampled_from(ResourceKind)
 NAMES = st.sampled_from("ABC")
 
 
@@ -21,16 +21,16 @@ class Following(RuleBasedStateMachine):
         self.client = Client(self.world, is_delta=is_delta)
 
     @rule(kind=KINDS, name=NAMES, version=st.sampled_from("123"))
-    def change(self, kind: Kind, name: str, version: str) -> None:
+    def change(self, kind: ResourceKind, name: str, version: str) -> None:
         self.world.versions[kind][name] = version
 
     @rule(kind=KINDS, name=NAMES)
-    def remove(self, kind: Kind, name: str) -> None:
+    def remove(self, kind: ResourceKind, name: str) -> None:
         self.world.versions[kind].pop(name, None)
 
     @rule(kind=KINDS, names=st.sets(NAMES), also_all=st.booleans())
-    def follow(self, kind: Kind, names: set[str], *, also_all: bool) -> None:
-        self.client.follow(kind, *names, *([ALL] if also_all and kind is not Kind.ENDPOINTS else []))
+    def follow(self, kind: ResourceKind, names: set[str], *, also_all: bool) -> None:
+        self.client.follow(kind, *names, *([WILDCARD] if also_all and kind is not ResourceKind.ENDPOINTS else []))
 
     @rule()
     def receive(self) -> None:
@@ -50,7 +50,7 @@ class Following(RuleBasedStateMachine):
     def catch_up(self) -> None:
         self.world.is_known = True
         self.client.catch_up()
-        for kind in Kind:
+        for kind in ResourceKind:
             assert self.client.has[kind] == self.client.should_have(kind)
         assert self.client.catch_up() == []
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.xds.user_agents import dialect_of
+from quaestor_actors.core.xds.user_agents import detect_dialect
 
 
 @pytest.mark.parametrize(
@@ -20,9 +20,9 @@ from quaestor_actors.core.xds.user_agents import dialect_of
     ],
 )
 def test__client__weighs_members_itself_from_a_version_on(user_agent: str, version: str, *, expected: bool) -> None:
-    assert dialect_of(user_agent, version).weighs_itself is expected
+    assert detect_dialect(user_agent, version).supports_client_side_wrr is expected
 
 
 def test__envoy_alone__is_envoy() -> None:
-    assert dialect_of("envoy", "1.40.2").is_envoy
-    assert not dialect_of("gRPC Go", "1.56.0").is_envoy
+    assert detect_dialect("envoy", "1.40.2").is_envoy
+    assert not detect_dialect("gRPC Go", "1.56.0").is_envoy

@@ -17,7 +17,7 @@ import psutil
 from testbed.waiting import wait_until
 
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.configuration_source import Source
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.launcher import run_cluster
 
 DEADLINE_S = 60.0
@@ -35,7 +35,7 @@ class ReadAlready:
         """Return a descriptor that is readable at once."""
         return self._readable
 
-    def result(self) -> ClusterSpec:
+    def wait_for_result(self) -> ClusterSpec:
         """Return the specification."""
         self.cancel()
         return self._spec
@@ -115,4 +115,4 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 if __name__ == "__main__":
     now, afterwards = pickle.load(sys.stdin.buffer)  # noqa: S301 - from the test
     files = (Path("/nowhere/quaestor.cluster.config.yml"),)
-    sys.exit(run_cluster(now, source=Source(files=files, begin_reading=lambda _: ReadAlready(afterwards))))
+    sys.exit(run_cluster(now, source=ConfigurationSource(files=files, begin_reading=lambda _: ReadAlready(afterwards))))

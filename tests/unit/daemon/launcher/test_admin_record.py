@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.daemon.launcher.admin_record import AdminRecord
 
@@ -23,7 +23,9 @@ DIRECTORY = Path("/nowhere/small")
 def administrator(record: AdminRecord, answers: Connection, go: Connection | None = None) -> None:
     if go is not None:
         go.recv()
-    answers.send((record.sign_in(), ProcessId(pid=os.getpid(), start_ticks=start_ticks(os.getpid()) or 0)))
+    answers.send(
+        (record.register_as_admin(), ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0))
+    )
 
 
 def run(record: AdminRecord, meanwhile: Callable[[], object] = lambda: None) -> tuple[bool, ProcessId]:
@@ -41,7 +43,7 @@ def run(record: AdminRecord, meanwhile: Callable[[], object] = lambda: None) -> 
 def test__expected_administrator__is_known_to_its_launcher() -> None:
     record = AdminRecord(DIRECTORY)
     assert record.process is None
-    record.expect()
+    record.expect_next_admin()
     expected, process = run(record)
     assert expected
     assert record.process == process
@@ -49,19 +51,19 @@ def test__expected_administrator__is_known_to_its_launcher() -> None:
 
 def test__administrator_that_comes_too_late__is_not_expected() -> None:
     record = AdminRecord(DIRECTORY)
-    record.expect()
-    expected, process = run(record, record.dismiss)
+    record.expect_next_admin()
+    expected, process = run(record, record.dismiss_admin)
     assert not expected
     assert record.process == process
 
 
 def test__administrator_that_was_given_up__is_not_mistaken_for_the_next_one() -> None:
     record = AdminRecord(DIRECTORY)
-    record.expect()
+    record.expect_next_admin()
 
     def give_up_and_try_again() -> None:
-        record.dismiss()
-        record.expect()
+        record.dismiss_admin()
+        record.expect_next_admin()
 
     expected, _ = run(record, give_up_and_try_again)
     assert not expected
@@ -72,8 +74,8 @@ def test__administrator_that_was_given_up__is_not_mistaken_for_the_next_one() ->
 
 def test__launcher_that_gives_up__gets_the_process_to_end() -> None:
     record = AdminRecord(DIRECTORY)
-    record.expect()
+    record.expect_next_admin()
     _, process = run(record)
-    assert record.dismiss() == process
-    record.expect()
+    assert record.dismiss_admin() == process
+    record.expect_next_admin()
     assert record.process is None

@@ -10,7 +10,7 @@ from unit.daemon.launcher.test_changes import begun, spec
 
 from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.core.agent.state import MembersReconfigured
-from quaestor_actors.core.agent.trial import Stage
+from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.changes.verdict import Canary, describe_steps
 
 ENTRY = """{"version": 1, "number": 2, "at": 1798282870.49, "by": "ann", "how": "apply",
@@ -33,7 +33,7 @@ def test__history_without_steps__gets_them_from_the_next_launcher(tmp_path):
     (tmp_path / "history/1.json").write_text(json.dumps(good))
     (tmp_path / "history/2.json").write_text(ENTRY)
     change = begun(tmp_path, spec("2"))[0].change
-    assert (change.number, change.former, change.canary) == (2, spec("1"), Canary(count=1))
+    assert (change.number, change.previous_spec, change.canary) == (2, spec("1"), Canary(count=1))
     assert describe_steps(change.steps) == ("prove Worker", "replace Worker", "commit")
 
 
@@ -44,6 +44,14 @@ def test__state_file_without_a_stage__keeps_its_canary(tmp_path):
     path.write_text(path.read_text() + GROUP)
     story.group = StateFile(path).load()
     old, new = by_name("f1", 2), by_name("new", 2)
-    story.feed(MembersReconfigured(configured=new, change=2, former=old, most=1, stage=Stage.WAIT))
-    assert (story.effects, dict(story.group.configured)) == ((), {"W/1": "new", "W/2": "f1"})
-    assert story.group.trial.stage is Stage.REPLACE
+    story.feed(
+        MembersReconfigured(
+            configured_fingerprints=new,
+            change_number=2,
+            previous_fingerprints=old,
+            max_members=1,
+            stage=TrialStage.WAIT,
+        )
+    )
+    assert (story.effects, dict(story.group.configured_fingerprints)) == ((), {"W/1": "new", "W/2": "f1"})
+    assert story.group.trial.stage is TrialStage.REPLACE

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.changes.planning import plan_change
-from quaestor_actors.core.changes.verdict import Canary, Verdict
+from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import AgentSpec, ApplyChanges, ClusterSpec, FailedChange
-from quaestor_actors.daemon.launcher.changes import Changes, Wish
+from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
 
 ONE = Canary(count=1)
 FAULT = "Worker/1: no model"
@@ -24,26 +24,26 @@ def spec(version: str) -> ClusterSpec:
     return ClusterSpec(name="demo", agents=(worker,), origin=origin)
 
 
-def begun(logs: Path, files: ClusterSpec) -> tuple[Changes, ClusterSpec]:
+def begun(logs: Path, files: ClusterSpec) -> tuple[ConfigurationTracker, ClusterSpec]:
     """Return the changes of a launcher that has just started, and the specification with which it starts."""
-    changes = Changes(logs, lambda _: None)
-    return changes, changes.begin(files, lambda known: spec(known.digest), has_members=lambda: True)
+    changes = ConfigurationTracker(logs, lambda _: None)
+    return changes, changes.choose_start_spec(files, lambda known: spec(known.digest), has_members=lambda: True)
 
 
-def with_good(logs: Path) -> Changes:
+def with_good(logs: Path) -> ConfigurationTracker:
     """Return the changes of a cluster whose first configuration was proven."""
     changes, running = begun(logs, spec("1"))
-    changes.judge(Verdict(number=1), running)
+    changes.apply_verdict(ChangeVerdict(number=1), running)
     return changes
 
 
-def take(changes: Changes, new: ClusterSpec, running: ClusterSpec, wish: Wish) -> None:
+def take(changes: ConfigurationTracker, new: ClusterSpec, running: ClusterSpec, wish: ChangeRequest) -> None:
     """Put a specification on trial in a cluster none of whose members serves."""
-    planned = plan_change(running, changes.choose_way_back(serves=False), new, {})
-    changes.take(new, running, wish, planned, serves=False)
+    planned = plan_change(running, changes.choose_rollback_target(is_any_serving=False), new, {})
+    changes.put_on_trial(new, running, wish, planned, is_any_serving=False)
 
 
-def shown(changes: Changes) -> tuple[int, str, str]:
+def shown(changes: ConfigurationTracker) -> tuple[int, str, str]:
     """Return the number of the last configuration, its result, and the canary."""
     assert changes.view is not None
     return changes.view.number, changes.view.result, changes.view.canary
@@ -57,37 +57,39 @@ def with_password(password: str) -> ClusterSpec:
     return replace(plain, agents=agents, origin=origin, apply_changes=ApplyChanges.MANUAL)
 
 
-def launch_with(password: str, logs: Path, runtime: Path) -> Changes:
+def launch_with(password: str, logs: Path, runtime: Path) -> ConfigurationTracker:
     """Return the changes of a launcher that finds a password in the files, and no members."""
     runtime.mkdir()
-    changes = Changes(logs, lambda _: None, runtime=runtime)
-    running = changes.begin(with_password(password), lambda _: with_password(password), has_members=lambda: False)
-    changes.judge(Verdict(number=1), running)
+    changes = ConfigurationTracker(logs, lambda _: None, runtime=runtime)
+    running = changes.choose_start_spec(
+        with_password(password), lambda _: with_password(password), has_members=lambda: False
+    )
+    changes.apply_verdict(ChangeVerdict(number=1), running)
     return changes
 
 
 def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_removed(tmp_path: Path) -> None:
     changes = launch_with("tulip", tmp_path, runtime := tmp_path / "run")
-    assert kept_secrets.values_in(runtime) == {"tulip"}
+    assert kept_secrets.read_secret_values(runtime) == {"tulip"}
     shutil.rmtree(runtime)
-    assert kept_secrets.values_in(runtime) == {"tulip"}
+    assert kept_secrets.read_secret_values(runtime) == {"tulip"}
     runtime.mkdir()
-    changes.write_rest()
-    assert kept_secrets.values_in(runtime.rename(tmp_path / "read-anew")) == {"tulip"}
+    changes.retry_pending_writes()
+    assert kept_secrets.read_secret_values(runtime.rename(tmp_path / "read-anew")) == {"tulip"}
 
 
 def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Path) -> None:
     launch_with("tulip", tmp_path, tmp_path / "first-boot")
     changes = launch_with("rose", tmp_path, runtime := tmp_path / "second-boot")
-    take(changes, with_password("tulip"), with_password("rose"), Wish(by="ann", how="apply"))
+    take(changes, with_password("tulip"), with_password("rose"), ChangeRequest(by="ann", how="apply"))
     assert shown(changes) == (3, "on_trial", "")
-    assert kept_secrets.values_in(runtime) == {"tulip", "rose"}
+    assert kept_secrets.read_secret_values(runtime) == {"tulip", "rose"}
 
 
 def test__canary__goes_on_with_the_next_launcher__until_it_is_promoted(tmp_path: Path) -> None:
     first = with_good(tmp_path)
-    take(first, spec("2"), spec("1"), Wish(by="ann", how="apply", canary=ONE))
-    assert first.judge(Verdict(number=2, is_canary=True), spec("2")) is None
+    take(first, spec("2"), spec("1"), ChangeRequest(by="ann", how="apply", canary=ONE))
+    assert first.apply_verdict(ChangeVerdict(number=2, is_canary=True), spec("2")) is None
     second, running = begun(tmp_path, spec("2"))
     assert (running.digest, second.change) == (spec("2").digest, first.change)
     assert shown(second) == (2, "canary", "1")
@@ -104,27 +106,27 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
     changes = with_good(tmp_path)
     assert changes.abort("ann") is None
     assert shown(changes) == (1, "good", "")
-    take(changes, spec("2"), spec("1"), Wish(by="ann", how="apply"))
+    take(changes, spec("2"), spec("1"), ChangeRequest(by="ann", how="apply"))
     assert changes.abort("ann") == spec("1")
-    assert changes.differs == "configuration 2 was aborted by ann, and 1 is in force again"
+    assert changes.difference_reason == "configuration 2 was aborted by ann, and 1 is in force again"
     assert changes.abort("ann") is None
     again, running = begun(tmp_path, spec("2"))
-    assert (running.agents, again.differs) == (spec("1").agents, changes.differs)
+    assert (running.agents, again.difference_reason) == (spec("1").agents, changes.difference_reason)
 
 
 def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
     paused = replace(spec("2"), failed_change=FailedChange.PAUSE)
-    take(changes, paused, spec("1"), Wish(by="ann", how="apply"))
-    assert changes.judge(Verdict(number=2, fault=FAULT), paused) is None
-    assert changes.differs == f"configuration 2 failed, and waits for you: {FAULT}"
+    take(changes, paused, spec("1"), ChangeRequest(by="ann", how="apply"))
+    assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), paused) is None
+    assert changes.difference_reason == f"configuration 2 failed, and waits for you: {FAULT}"
     assert changes.abort("ann") == spec("1")
 
 
 def test__manual__files_that_change_after_a_failure__name_the_configuration_in_force(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
-    take(changes, spec("2"), spec("1"), Wish(by="ann", how="apply"))
-    assert changes.judge(Verdict(number=2, fault=FAULT), spec("2")) == spec("1")
-    assert changes.differs == f"configuration 2 failed, and 1 is in force again: {FAULT}"
-    assert changes.waits(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_asked=False)
-    assert changes.differs == "the files have changed since configuration 1, which stays in force"
+    take(changes, spec("2"), spec("1"), ChangeRequest(by="ann", how="apply"))
+    assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), spec("2")) == spec("1")
+    assert changes.difference_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+    assert changes.must_wait_for_operator(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_requested=False)
+    assert changes.difference_reason == "the files have changed since configuration 1, which stays in force"

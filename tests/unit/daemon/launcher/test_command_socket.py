@@ -20,9 +20,9 @@ import select, sys
 from functools import partial
 from pathlib import Path
 from quaestor_actors.cli.command_server import LoadedCode, serve
-from quaestor_actors.daemon.launcher.command_door import CommandDoor
+from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 
-commands = CommandDoor(Path(sys.argv[1]), partial(serve, code=LoadedCode(), cluster="demo"))
+commands = CommandSocket(Path(sys.argv[1]), partial(serve, code=LoadedCode(), cluster="demo"))
 commands.keep()
 print("listens", flush=True)
 while 0 not in (ready := select.select([0, *commands.fds], [], [])[0]):
@@ -52,8 +52,8 @@ def is_accepted(client: socket.socket) -> bool:
     """Offer a command, and return whether the launcher is ready to run it."""
     client.settimeout(20)
     with suppress(ConnectionError):
-        handover._send(client, ["status"])
-        return client.recv(64).startswith(handover.READY)
+        handover._send_request(client, ["status"])
+        return client.recv(64).startswith(handover.READY_MESSAGE)
     return False
 
 
@@ -69,7 +69,7 @@ def test__command_of_another_user__is_refused_as_the_first_and_as_a_later_one(
     assert path.stat().st_mode & 0o777 == 0o600
     assert not is_other_user_accepted(path)
     assert launcher.children() == [], "the launcher forks nothing for it"
-    with socket.socket(fileno=handover._connected().detach()) as own:
+    with socket.socket(fileno=handover._connect_to_launcher().detach()) as own:
         assert is_accepted(own)
         assert not is_other_user_accepted(path)
 
@@ -77,7 +77,7 @@ def test__command_of_another_user__is_refused_as_the_first_and_as_a_later_one(
 def test__launcher_of_another_user__gets_no_command(path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as server:
         listen_as_other(server, path)
-        assert handover._connected() is None
+        assert handover._connect_to_launcher() is None
         server.settimeout(0)
         with server.accept()[0] as tried:
             assert tried.recv(1) == b""

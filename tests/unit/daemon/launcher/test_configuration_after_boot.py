@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.history import NAME, History
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.changes.planning import plan_steps
-from quaestor_actors.core.changes.verdict import Verdict
+from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.changes import Changes, Wish
+from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
 from quaestor_actors.util import mounts
 
 FAULT = "Web/1: exited with code 1"
@@ -31,7 +31,7 @@ class Machine:
     directory: Path
     env_file: Path
     environ: dict[str, str] = field(default_factory=dict)
-    changes: Changes = field(init=False)
+    changes: ConfigurationTracker = field(init=False)
     running: ClusterSpec = field(init=False)
 
     def save(self, password: str, arguments: str = "1", mode: str = "automatic") -> None:
@@ -42,26 +42,30 @@ class Machine:
         (self.directory / CLUSTER_FILE).write_text(text)
 
     def read(self, former: Configuration | None = None) -> ClusterSpec:
-        loaded = load_cluster(self.directory, environ=self.environ, former=former, is_tolerant=True)
+        loaded = load_cluster(self.directory, environ=self.environ, previous=former, is_tolerant=True)
         return replace(loaded.spec, origin=loaded.configuration)
 
     def boot(self) -> None:
         runtime = self.directory / "run"
         shutil.rmtree(runtime, ignore_errors=True)
         runtime.mkdir()
-        self.changes = Changes(self.directory / "log", lambda _: None, runtime=runtime, lasting=self.lasting)
-        self.running = self.changes.begin(self.read(), self.read, has_members=lambda: False)
+        self.changes = ConfigurationTracker(
+            self.directory / "log", lambda _: None, runtime=runtime, persistent_directory=self.lasting
+        )
+        self.running = self.changes.choose_start_spec(self.read(), self.read, has_members=lambda: False)
 
     def apply(self) -> None:
         spec = self.read()
         planned = plan_steps(self.running, spec, {})
-        self.changes.take(spec, self.running, Wish(by="ann", how="apply"), planned, serves=False)
+        self.changes.put_on_trial(
+            spec, self.running, ChangeRequest(by="ann", how="apply"), planned, is_any_serving=False
+        )
         self.running = spec
 
     def judge(self, fault: str = "") -> None:
         assert self.changes.change is not None
-        verdict = Verdict(number=self.changes.change.number, fault=fault)
-        self.running = self.changes.judge(verdict, self.running) or self.running
+        verdict = ChangeVerdict(number=self.changes.change.number, error=fault)
+        self.running = self.changes.apply_verdict(verdict, self.running) or self.running
 
     def change_after_good(self, password: str, arguments: str = "1") -> None:
         self.save("good-tulip")
@@ -80,7 +84,9 @@ class Machine:
 
     @property
     def results(self) -> list[str]:
-        return [entry.result.value for entry in History(self.directory / "log" / NAME).read().entries]
+        return [
+            entry.result.value for entry in HistoryStore(self.directory / "log" / HISTORY_DIRECTORY_NAME).read().entries
+        ]
 
     def find_on_disk(self, secret: str) -> set[str]:
         files = (file for name in ("log", "lasting") for file in (self.directory / name).rglob("*") if file.is_file())
@@ -106,8 +112,8 @@ def test__failed_change_of_a_secret__boot_starts_with_the_good_secret(machine: M
     for _ in range(2):
         machine.boot()
         assert (machine.password, machine.results) == ("good-tulip", ["good", "rolled_back"])
-        assert machine.changes.differs == f"configuration 2 failed, and 1 is in force again: {FAULT}"
-    assert kept_secrets.values_in(machine.directory / "run") == {"good-tulip", "bad-rose"}
+        assert machine.changes.difference_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+    assert kept_secrets.read_secret_values(machine.directory / "run") == {"good-tulip", "bad-rose"}
     assert machine.find_on_disk("good-tulip") == {"lasting"}
     assert {stat.S_IMODE(each.stat().st_mode) for each in (machine.lasting, *machine.lasting.iterdir())} == {
         0o700,
@@ -148,7 +154,7 @@ def test__secret_in_memory__is_gone_after_a_boot__and_the_history_says_so(in_mem
         in_memory.boot()
         assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
         assert in_memory.results == ["good", "rolled_back", "on_trial"]
-        assert "in force again" not in in_memory.changes.differs
+        assert "in force again" not in in_memory.changes.difference_reason
 
 
 def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: Machine) -> None:
@@ -157,7 +163,7 @@ def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: M
     in_memory.judge(FAULT)
     assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
     assert in_memory.results == ["good", "rolled_back", "on_trial"]
-    assert in_memory.changes.differs == "the files still have configuration 2, which failed"
+    assert in_memory.changes.difference_reason == "the files still have configuration 2, which failed"
 
 
 def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_operator(in_memory: Machine) -> None:
@@ -167,10 +173,10 @@ def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_opera
     in_memory.env_file.unlink()
     in_memory.boot()
     in_memory.save("good-tulip", mode="manual")
-    assert not in_memory.changes.waits(in_memory.read(), is_asked=False)
+    assert not in_memory.changes.must_wait_for_operator(in_memory.read(), is_requested=False)
     in_memory.apply()
     in_memory.save("another", mode="manual")
-    assert in_memory.changes.waits(in_memory.read(), is_asked=False)
+    assert in_memory.changes.must_wait_for_operator(in_memory.read(), is_requested=False)
 
 
 @pytest.mark.parametrize("arguments", ["1", "2"])
@@ -191,7 +197,7 @@ def test__launch_with_changed_files__that_never_prove_themselves__is_no_way_back
     machine.save("good-tulip", "2")
     machine.boot()
     assert machine.changes.change is not None
-    assert machine.changes.change.former is None
+    assert machine.changes.change.previous_spec is None
     machine.save("good-tulip", "3")
     machine.apply()
     machine.judge(FAULT)

@@ -13,7 +13,7 @@ from testbed.ports import free_port
 
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.daemon.launcher import configuration_source
-from quaestor_actors.daemon.launcher.configuration_source import Source, SourceWatch
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 
 RUNNING = ClusterSpec(name="demo")
@@ -35,7 +35,7 @@ class Reading:
     def fileno(self) -> int:
         return self._readable
 
-    def result(self) -> ClusterSpec:
+    def wait_for_result(self) -> ClusterSpec:
         assert os.read(self._readable, 1)
         self.cancel()
         if isinstance(self._answer, Exception):
@@ -57,7 +57,9 @@ class Files:
         self.readings: list[Reading] = []
         self.failure: OperationError | None = None
         files = (Path("/nowhere/quaestor.cluster.config.yml"),)
-        self.watch = SourceWatch(Source(files=files, begin_reading=self._begin), self.messages.append)
+        self.watch = ConfigurationWatcher(
+            ConfigurationSource(files=files, begin_reading=self._begin), self.messages.append
+        )
 
     def _begin(self, _former: object) -> Reading:
         if self.failure is not None:
@@ -81,39 +83,39 @@ def test__taken_port__refuses_the_change(files: Files) -> None:
         running = ClusterSpec(name="demo", balancer=balancer)
         changed = replace(running, balancer=replace(balancer, xds=XdsSpec(port=port)))
         for before, expected in ((changed, changed), (running, None)):
-            files.watch.begin("SIGHUP")
+            files.watch.begin_read("SIGHUP")
             files.readings[-1].answer(changed)
-            assert files.watch.finish(before) == expected
+            assert files.watch.finish_read(before) == expected
     assert f"the xds port {port} is taken by" in files.watch.refusal
 
 
 def test__new_specification__is_returned_once(files: Files) -> None:
-    assert files.watch.begin("SIGHUP")
+    assert files.watch.begin_read("SIGHUP")
     assert files.watch.fds == (files.readings[0].fileno(),)
-    assert not files.watch.is_read()
+    assert not files.watch.is_read_finished()
     files.readings[0].answer(RUNNING)
-    assert files.watch.is_read()
-    assert files.watch.finish(RUNNING) == RUNNING
+    assert files.watch.is_read_finished()
+    assert files.watch.finish_read(RUNNING) == RUNNING
     assert files.messages == ["SIGHUP"]
     assert files.watch.fds == ()
-    assert not files.watch.is_read()
-    assert files.watch.finish(RUNNING) is None
+    assert not files.watch.is_read_finished()
+    assert files.watch.finish_read(RUNNING) is None
 
 
 def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(configuration_source, "READ_DEADLINE_S", 0.0)
-    assert files.watch.begin("SIGHUP")
-    assert files.watch.is_read()
-    assert files.watch.finish(RUNNING) is None
+    assert files.watch.begin_read("SIGHUP")
+    assert files.watch.is_read_finished()
+    assert files.watch.finish_read(RUNNING) is None
     assert files.messages == ["SIGHUP, and could not be read within 0 s; everything continues as before"]
     assert not files.readings[0].is_open
-    assert not files.watch.is_read()
+    assert not files.watch.is_read_finished()
 
 
 def test__deadline_of_a_reading__wakes_the_launcher(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(configuration_source, "READ_DEADLINE_S", -100.0)
     before = files.watch.wake_at
-    files.watch.begin("SIGHUP")
+    files.watch.begin_read("SIGHUP")
     after = files.watch.wake_at
     assert before is not None
     assert after is not None
@@ -121,23 +123,23 @@ def test__deadline_of_a_reading__wakes_the_launcher(files: Files, monkeypatch: p
 
 
 def test__files_change_while_they_are_read__are_read_again(files: Files) -> None:
-    files.watch.begin("SIGHUP")
+    files.watch.begin_read("SIGHUP")
     files.readings[0].answer(RUNNING)
-    files.watch.begin("the configuration changed")
+    files.watch.begin_read("the configuration changed")
     assert not files.readings[0].is_open
-    assert not files.watch.is_read()
+    assert not files.watch.is_read_finished()
     assert files.watch.fds == (files.readings[1].fileno(),)
 
 
 def test__files_change_and_are_read_on_request__are_not_read_a_second_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(configuration_source, "LOOK_AT_FILES_S", 0.0)
+    monkeypatch.setattr(configuration_source, "FILE_POLL_INTERVAL_S", 0.0)
     file = tmp_path / "quaestor.cluster.config.yml"
     file.write_text("old")
-    watch = SourceWatch(Source(files=(file,), begin_reading=lambda _: Reading()), lambda _: None)
+    watch = ConfigurationWatcher(ConfigurationSource(files=(file,), begin_reading=lambda _: Reading()), lambda _: None)
     file.write_text("changed")
-    watch.begin("asked to read the configuration again")
+    watch.begin_read("asked to read the configuration again")
     assert not any(watch.has_changed() for _ in range(3))
     file.write_text("changed once more")
     assert any(watch.has_changed() for _ in range(3))
@@ -146,31 +148,31 @@ def test__files_change_and_are_read_on_request__are_not_read_a_second_time(
 
 @pytest.mark.parametrize("error", [ConfigError((FAULT,)), OperationError("no answer")])
 def test__unusable_files__are_reported(files: Files, error: Exception) -> None:
-    files.watch.begin("SIGHUP")
+    files.watch.begin_read("SIGHUP")
     files.readings[0].answer(error)
-    assert files.watch.finish(RUNNING) is None
+    assert files.watch.finish_read(RUNNING) is None
     assert files.messages == [f"SIGHUP, and cannot be used; everything continues as before:\n{error}"]
     assert files.watch.refusal == str(error)
-    files.watch.begin("SIGHUP")
+    files.watch.begin_read("SIGHUP")
     files.readings[1].answer(RUNNING)
-    files.watch.finish(RUNNING)
+    files.watch.finish_read(RUNNING)
     assert files.watch.refusal == ""
 
 
 def test__another_name__is_refused(files: Files) -> None:
-    files.watch.begin("SIGHUP")
+    files.watch.begin_read("SIGHUP")
     files.readings[0].answer(ClusterSpec(name="other"))
-    assert files.watch.finish(RUNNING) is None
+    assert files.watch.finish_read(RUNNING) is None
     assert "cannot change from 'demo' to 'other'" in files.messages[0]
 
 
 def test__reading_cannot_begin__is_reported(files: Files) -> None:
     files.failure = OperationError("no more processes")
-    assert not files.watch.begin("SIGHUP")
+    assert not files.watch.begin_read("SIGHUP")
     assert files.messages == ["SIGHUP, and cannot be used; everything continues as before:\nno more processes"]
 
 
 def test__no_source__nothing_ever_changes() -> None:
-    watch = SourceWatch(None, lambda _: None)
-    assert not watch.begin("SIGHUP")
-    assert (watch.wake_at, watch.fds, watch.is_read(), watch.has_changed()) == (None, (), False, False)
+    watch = ConfigurationWatcher(None, lambda _: None)
+    assert not watch.begin_read("SIGHUP")
+    assert (watch.wake_at, watch.fds, watch.is_read_finished(), watch.has_changed()) == (None, (), False, False)

@@ -19,17 +19,17 @@ from cryptography import x509
 from support.other_user import NOBODY, needs_root
 
 from quaestor_actors.adapters.connections.cookie_identity import make_identity
-from quaestor_actors.adapters.records.store_access import derive_address
+from quaestor_actors.adapters.records.store_access import derive_socket_address
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, HostSpec, StoreSpec
-from quaestor_actors.daemon.launcher.etcd_access import EtcdAccess
+from quaestor_actors.daemon.launcher.etcd_access import EtcdAccessServer
 
 pytestmark = needs_root
 
 COOKIE = b"c" * 32
 DAEMON = f"""
 import json, os, sys
-from quaestor_actors.core.peers.joining import JoinRequest, UnusableMessageError
+from quaestor_actors.core.peers.join_request import JoinRequest, UnusableMessageError
 from quaestor_actors.peers import stores
 os.setuid({NOBODY})
 for mark in sys.stdin:
@@ -64,7 +64,7 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
     spec = ClusterSpec(name="c", hosts=hosts, host="a1", stores=(store,))
     command = [sys.executable, "-c", DAEMON]
     with (
-        closing(EtcdAccess(tmp_path, {}, print)) as access,
+        closing(EtcdAccessServer(tmp_path, {}, print)) as access,
         subprocess.Popen(command, cwd=public, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as daemon,
     ):
 
@@ -75,7 +75,7 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
             while daemon.stdout.fileno() not in (
                 ready := select.select([daemon.stdout.fileno(), *access.fds], [], [])[0]
             ):
-                access.take(ready)
+                access.handle_readable(ready)
             return json.loads(daemon.stdout.readline())
 
         access.cookie = COOKIE
@@ -98,11 +98,11 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
 
 def test__the_address_is_taken__the_launcher_says_so_once_and_listens_when_it_is_free(tmp_path: Path) -> None:
     said: list[str] = []
-    with closing(EtcdAccess(tmp_path, {}, said.append)) as access:
+    with closing(EtcdAccessServer(tmp_path, {}, said.append)) as access:
         with socket.socket(socket.AF_UNIX) as other:
-            other.bind(derive_address(tmp_path))
+            other.bind(derive_socket_address(tmp_path))
             access.configure(ClusterSpec(name="c"), [AgentSpec(agent_type="Shop", user=str(NOBODY))])
-            access.keep()
+            access.ensure_listening()
         assert ["Address already in use" in each for each in said] == [True]
-        access.keep()
+        access.ensure_listening()
         assert access.fds

@@ -14,7 +14,7 @@ import pytest
 from testbed.waiting import wait_until
 from unit.daemon.launcher.small_launcher import DEADLINE_S, launched
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, RestartSpec, ShutdownAction, StopSpec
@@ -72,7 +72,7 @@ def test__tree_is_lost_while_an_agent_is_removed__its_members_still_end(tmp_path
         launcher.send(signal.SIGHUP)
         launcher.expect("no longer configured")
         launcher.actor("root").kill()
-        wait_until(lambda: start_ticks(int(pid)) is None, DEADLINE_S, "the member of the removed agent to end")
+        wait_until(lambda: read_start_ticks(int(pid)) is None, DEADLINE_S, "the member of the removed agent to end")
 
 
 def test__refused_configuration__removes_no_member__also_when_the_tree_is_lost_or_stops(tmp_path: Path) -> None:
@@ -91,7 +91,7 @@ def test__refused_configuration__removes_no_member__also_when_the_tree_is_lost_o
         launcher.send(signal.SIGTERM)
         assert launcher.process.wait(DEADLINE_S) == 0
         second = int(re.findall(r"Worker/1 +serving .* pid ([0-9]+)", launcher.printed)[-1])
-        assert start_ticks(second) is not None, "it must be left running"
+        assert read_start_ticks(second) is not None, "it must be left running"
         os.kill(second, signal.SIGKILL)
 
 
@@ -99,7 +99,7 @@ def test__files_of_an_earlier_boot__do_not_harm_a_process_with_the_same_pid(tmp_
     folder = tmp_path / "run" / "small"
     folder.mkdir(parents=True, mode=0o700)
     with subprocess.Popen(["/bin/sleep", "1000"]) as stranger:
-        (folder / "admin.pid").write_text(f"{stranger.pid} {start_ticks(stranger.pid)}")
+        (folder / "admin.pid").write_text(f"{stranger.pid} {read_start_ticks(stranger.pid)}")
         (folder / "system.json").write_bytes(bytes(200))
         with launched(tmp_path, small("exec sleep 1000")) as launcher:
             launcher.expect("all 1 members serve")

@@ -11,7 +11,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.daemon.launcher import leftover_members
 
@@ -24,7 +24,7 @@ def started(folder: Path, agent: AgentSpec, number: int = 1) -> WatchedProcess:
     """Start a member as its supervisor does."""
     tag = f"{folder / agent.agent_type}.json {agent.agent_type}/{number} 3 5161"
     return processes.spawn(
-        launch_spec(agent, number), member=tag, port=5161, environment=os.environ, log_path=folder / "log"
+        build_launch_spec(agent, number), member=tag, port=5161, environment=os.environ, log_path=folder / "log"
     )
 
 
@@ -34,39 +34,39 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
     first, second, kept = started(tmp_path, ENDED), started(tmp_path, ENDED, 2), started(tmp_path, KEPT)
     foreign = started(elsewhere, ENDED)
     messages: list[str] = []
-    assert not leftover_members.end_members(SPEC, tmp_path, say=messages.append)
+    assert not leftover_members.end_members_after_tree(SPEC, tmp_path, print_line=messages.append)
     assert messages == [
         f"stopping members that the tree has left: a b/1 (pid {first.process.pid}), a b/2 (pid {second.process.pid})"
     ]
     assert [processes.reap(each).reason for each in (first, second)] == ["killed by SIGTERM"] * 2
     for each in (kept, foreign):
-        assert not processes.wait(each, timeout_s=0)
+        assert not processes.wait_for_exit(each, timeout_s=0)
         processes.kill(each)
         processes.reap(each)
-    assert not leftover_members.end_members(SPEC, tmp_path, say=messages.append)
+    assert not leftover_members.end_members_after_tree(SPEC, tmp_path, print_line=messages.append)
     assert len(messages) == 1
 
 
 def test__members_of_agents_that_are_not_configured__are_found_by_name(tmp_path: Path) -> None:
     first, other = started(tmp_path, ENDED), started(tmp_path, KEPT)
     foreign_mark = processes.spawn(
-        launch_spec(KEPT, 1),
+        build_launch_spec(KEPT, 1),
         member=f"{tmp_path}/nonsense",
         port=5161,
         environment=os.environ,
         log_path=tmp_path / "log",
     )
-    assert leftover_members.unconfigured_members({"b"}, tmp_path) == {"a b/1": first.process.pid}
-    assert leftover_members.unconfigured_members({"a b", "b"}, tmp_path) == {}
+    assert leftover_members.find_unconfigured_members({"b"}, tmp_path) == {"a b/1": first.process.pid}
+    assert leftover_members.find_unconfigured_members({"a b", "b"}, tmp_path) == {}
     for each in (first, other, foreign_mark):
         processes.kill(each)
         processes.reap(each)
 
 
 def test__member_that_ignores_the_stop_signal__is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leftover_members, "POLITE_S", 0.2)
+    monkeypatch.setattr(leftover_members, "STOP_TIMEOUT_S", 0.2)
     stubborn = replace(ENDED, executable="/bin/sh", arguments="-c 'trap \"\" TERM; echo; while :; do sleep 1; done'")
     member = started(tmp_path, stubborn)
     wait_until((tmp_path / "log").read_text, what="its trap")
-    assert not leftover_members.end_members(SPEC, tmp_path, say=lambda _: None)
+    assert not leftover_members.end_members_after_tree(SPEC, tmp_path, print_line=lambda _: None)
     assert processes.reap(member).reason == "killed by SIGKILL"

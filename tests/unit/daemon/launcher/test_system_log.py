@@ -45,7 +45,7 @@ def test__log_that_is_too_long__is_rotated(tmp_path: Path) -> None:
         assert watched is not None
         wait_until(lambda: log.stat().st_size > MAX_BYTES, what="a long log")
         messages: list[str] = []
-        SystemLog(log, watched.process, messages.append).keep()
+        SystemLog(log, watched.process, messages.append).maintain()
         actor.communicate(b"\n")
     processes.forget(watched)
     os.close(descriptor)

@@ -15,19 +15,19 @@ import pytest
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.machine.file_writers import FileWriters
+from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
-from quaestor_actors.cli import starting
-from quaestor_actors.cli.starting import Launch, Start
+from quaestor_actors.cli import start_configuration
+from quaestor_actors.cli.start_configuration import LaunchCommand, StartConfiguration
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher import configuration_source
-from quaestor_actors.daemon.launcher.changes import Changes
-from quaestor_actors.daemon.launcher.configuration_source import Source, SourceWatch
+from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.errors import ConfigError, OperationError
-from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_cluster
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster, read_like_launcher
 from quaestor_actors.util import mounts
 
 MAIN = """\
@@ -56,7 +56,7 @@ class Pending:
     def fileno(self) -> int:
         return self._descriptor
 
-    def result(self) -> ClusterSpec:
+    def wait_for_result(self) -> ClusterSpec:
         self.cancel()
         if isinstance(self._outcome, ConfigError):
             raise self._outcome
@@ -84,16 +84,16 @@ class Site:
             self.write(name)
         self.running = read(self.directory)
         assert self.running.origin is not None
-        self.writers = FileWriters()
+        self.writers = FileWriteDetector()
         self.warnings: list[str] = []
-        self.source = Source(
+        self.source = ConfigurationSource(
             files=(self.directory / CLUSTER_FILE, self.directory / LOAD_BALANCER_FILE),
             begin_reading=partial(Pending, self.directory),
-            watched=self.running.origin.watched,
+            watched_patterns=self.running.origin.watched,
             read_at_ns=2**63,
             writers=self.writers,
         )
-        self.watch = SourceWatch(self.source, lambda _: None)
+        self.watch = ConfigurationWatcher(self.source, lambda _: None)
 
     def write(self, name: str, text: str | None = None) -> None:
         (self.directory / name).touch(mode=0o600)
@@ -103,24 +103,26 @@ class Site:
         """Do what the launcher does for some seconds; return the specification that it gets."""
         for _ in range(3):
             if self.watch.has_changed():
-                self.watch.begin("saved", is_asked=False)
-            if self.watch.is_read() and (spec := self.watch.finish(self.running)) is not None:
+                self.watch.begin_read("saved", is_requested=False)
+            if self.watch.is_read_finished() and (spec := self.watch.finish_read(self.running)) is not None:
                 return spec
         return None
 
     def ask(self) -> ClusterSpec | None:
-        self.watch.begin("SIGHUP")
-        return self.watch.finish(self.running)
+        self.watch.begin_read("SIGHUP")
+        return self.watch.finish_read(self.running)
 
     def run_and_reboot(self) -> None:
-        logs = runtime_directory.log_directory(os.environ, "demo")
-        runtime = runtime_directory.make_private(runtime_directory.base_directory(os.environ) / "demo")
-        changes = Changes(logs, print, runtime=runtime, lasting=kept_secrets.find_lasting_directory(os.environ, logs))
-        changes.begin(self.running, lambda _: None, has_members=lambda: False)
-        assert (logs / history.NAME).is_dir()
+        logs = runtime_directory.find_default_log_directory(os.environ, "demo")
+        runtime = runtime_directory.make_private_directory(runtime_directory.find_base_directory(os.environ) / "demo")
+        changes = ConfigurationTracker(
+            logs, print, runtime=runtime, persistent_directory=kept_secrets.find_persistent_directory(os.environ, logs)
+        )
+        changes.choose_start_spec(self.running, lambda _: None, has_members=lambda: False)
+        assert (logs / history.HISTORY_DIRECTORY_NAME).is_dir()
         shutil.rmtree(runtime)
 
-    def launch(self, *, is_named: bool = True, on_warning: str = "") -> Start:
+    def launch(self, *, is_named: bool = True, on_warning: str = "") -> StartConfiguration:
         """Choose the start; write the file `on_warning` when the launcher says that it waits."""
 
         def warn(text: str) -> None:
@@ -129,16 +131,20 @@ class Site:
                 self.write(on_warning)
 
         directory = self.directory if is_named else None
-        launch = Launch(read=read_cluster, directory=directory, is_balancer=False, writers=self.writers, warn=warn)
-        return launch.choose_start(Reader(partial(read_cluster, is_tolerant=True), directory))
+        launch = LaunchCommand(
+            read_configuration=read_cluster, directory=directory, is_balancer=False, writers=self.writers, warn=warn
+        )
+        return launch.choose_start_configuration(
+            ConfigurationReader(partial(read_cluster, is_tolerant=True), directory)
+        )
 
-    def is_in_force(self, start: Start) -> bool:
-        return self.running.origin is not None and start.reading.configuration.is_like(self.running.origin)
+    def is_in_force(self, start: StartConfiguration) -> bool:
+        return self.running.origin is not None and start.reading.configuration.is_equivalent_to(self.running.origin)
 
 
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
-    monkeypatch.setattr(configuration_source, "LOOK_AT_FILES_S", 0.0)
+    monkeypatch.setattr(configuration_source, "FILE_POLL_INTERVAL_S", 0.0)
     for name in ("RUNTIME", "LOG", "SECRETS"):
         monkeypatch.setenv(f"QUAESTOR_{name}_DIR", str(tmp_path / name.lower()))
     made = Site(tmp_path)
@@ -174,15 +180,17 @@ def test__request__waits_for_the_writer__and_is_still_a_request(site: Site) -> N
 
 def test__commands__warn_of_an_open_file(site: Site) -> None:
     with (site.directory / INCLUDED).open("w"):
-        remarks = Reader(partial(as_launched, read_cluster), site.directory).result().remarks
+        remarks = (
+            ConfigurationReader(partial(read_like_launcher, read_cluster), site.directory).wait_for_result().remarks
+        )
     assert remarks[-1].startswith(f"{site.directory / INCLUDED}: is being written")
 
 
 def test__file_that_changes_while_it_is_read__is_read_again(site: Site) -> None:
     site.write(INCLUDED, "agents:\n")
-    site.watch.begin("SIGHUP")
+    site.watch.begin_read("SIGHUP")
     site.write(INCLUDED)
-    assert site.watch.finish(site.running) is None
+    assert site.watch.finish_read(site.running) is None
     assert site.poll() == site.running
 
 
@@ -216,18 +224,18 @@ def test__file_that_is_no_longer_included__counts_at_once(site: Site) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs two users")
 def test__writer_of_another_user__is_known_from_its_writes() -> None:
-    writers = FileWriters()
+    writers = FileWriteDetector()
 
     def is_open_for_nobody(name: str) -> bool:
         os.seteuid(NOBODY)
         try:
-            return writers.is_open(name)
+            return writers.is_open_for_writing(name)
         finally:
             os.seteuid(0)
 
     with tempfile.TemporaryDirectory() as directory:
         Path(directory).chmod(0o755)
-        writers.follow([name := f"{directory}/web.yml"])
+        writers.watch_files([name := f"{directory}/web.yml"])
         with Path(name).open("wb", buffering=0) as file:
             Path(name).chmod(0o644)
             file.write(b"agents:\n")
@@ -303,7 +311,7 @@ def test__launch__with_changed_files__starts_them(site: Site) -> None:
 
 
 def test__launch__while_a_file_is_written__never_starts_it(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(starting, "WRITER_WAIT_S", 0.0)
+    monkeypatch.setattr(start_configuration, "WRITER_WAIT_S", 0.0)
     with (site.directory / INCLUDED).open("w") as file:
         with pytest.raises(OperationError, match="is still being written"):
             site.launch()
@@ -312,7 +320,7 @@ def test__launch__while_a_file_is_written__never_starts_it(site: Site, monkeypat
         assert site.is_in_force(start)
         file.write(WEB.replace("Web", "Shop"))
         file.flush()
-        site.watch = SourceWatch(replace(site.source, refusal=start.refusal), lambda _: None)
+        site.watch = ConfigurationWatcher(replace(site.source, refusal=start.refusal), lambda _: None)
     assert "Shop" in list_agents(site.poll())
 
 

@@ -72,7 +72,7 @@ def test__folder_of_a_running_cluster__is_restored(tmp_path: Path, damages: Sequ
             launcher.expect("restored after it was removed or changed", times=times)
             assert status(tmp_path) == (0, ""), damage
             assert (run / "small" / "cookie").read_bytes() == cookie
-            assert runtime_directory.launcher_of(run / "small") == launcher.process.pid
+            assert runtime_directory.find_launcher_pid(run / "small") == launcher.process.pid
             notes = StateFile(run / "small" / "agents" / "Worker.json")
             wait_until(lambda notes=notes: notes.load().members, what=f"the supervisor's notes after {damage}")
         take_away(tmp_path / "log")

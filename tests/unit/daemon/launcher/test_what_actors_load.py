@@ -10,13 +10,14 @@ import pytest
 PROGRAM = """
 import sys
 import quaestor_actors.cli.commands.launch, quaestor_actors.cli.launcher
-from quaestor_actors.daemon.root.child_plans import load_actors
+from quaestor_actors.daemon.root.child_plans import preload_actor_modules
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 probe = ProbeSpec(kind=ProbeKind(sys.argv[1]))
 agent = AgentSpec(agent_type="A", executable="/a", probe=probe, use_tls="tls" in sys.argv)
-load_actors(ClusterSpec(name="c", agents=(agent,), balancer=BalancerSpec() if "balancer" in sys.argv else None))
+balancer = BalancerSpec() if "balancer" in sys.argv else None
+preload_actor_modules(ClusterSpec(name="c", agents=(agent,), balancer=balancer))
 print("\\n".join(sys.modules))
 """
 

@@ -9,11 +9,11 @@ from unit.daemon.root.drawn_configurations import JOB, SERVERS, STEPS, Agent, Dr
 from unit.daemon.root.simple_cluster import AGENTS_FILE, MACHINE, OFFER_S, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.core.changes.history import Entry, Past, Result
+from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
 
-OPEN = frozenset({Result.TRIAL, Result.CANARY, Result.PAUSED})
+OPEN = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY, ConfigurationOutcome.PAUSED})
 """The results with which members may have either configuration."""
-FAILED = frozenset({Result.ROLLED_BACK, Result.PAUSED})
+FAILED = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
 class Judge:
@@ -23,7 +23,7 @@ class Judge:
         self.objections: list[str] = []
         self.drafts: dict[bytes, Draft] = {}
         """Everything that the user has saved completely."""
-        self.past = Past()
+        self.past = ConfigurationHistory()
         self.stopped: set[str] = set()
         """The agents that an operator has stopped, and that have not served since."""
         self.restarted: set[str] = set()
@@ -71,25 +71,25 @@ class Judge:
     def _now(self) -> float:
         return self._cluster.clock.now()
 
-    def draft_of(self, entry: Entry) -> Draft | None:
-        path = entry.configuration.by_name.get(AGENTS_FILE, "")
+    def draft_of(self, entry: HistoryEntry) -> Draft | None:
+        path = entry.configuration.paths_by_name.get(AGENTS_FILE, "")
         return self.drafts.get(entry.configuration.files.get(path, b""))
 
-    def _draft(self, entry: Entry) -> Draft:
+    def _draft(self, entry: HistoryEntry) -> Draft:
         return self.draft_of(entry) or Draft({})
 
     @property
     def _good(self) -> Draft:
         """The last good configuration, or one that was launched without a trial, and so has only good programs."""
         latest = self.past.entries[-1]
-        is_untried = latest.number in self._untried and latest.result is Result.TRIAL
+        is_untried = latest.number in self._untried and latest.result is ConfigurationOutcome.TRIAL
         return self._draft(latest if is_untried else self.past.last_good or self.past.entries[0])
 
     @property
     def is_open(self) -> bool:
         return self.past.entries[-1].result in OPEN
 
-    def _list_recent(self) -> list[Entry]:
+    def _list_recent(self) -> list[HistoryEntry]:
         """Return the open change, and those that have ended at this instant: the actors may not know that yet."""
         return [each for each in self.past.entries if self._ended_at.get(each.number, self._now) == self._now]
 
@@ -111,7 +111,7 @@ class Judge:
 
     def _has_succeeded(self, step: Agent) -> bool:
         runs = (each for each in self._cluster.runs if (each.role, each.program) == (step.role, step.program))
-        return any(each.process.ending is not None and each.process.ending.normal for each in runs)
+        return any(each.process.ending is not None and each.process.ending.is_normal for each in runs)
 
     def _is_announced(self, member: str, subjects: set[str]) -> bool:
         """Return whether a plan has said something about a member, or about its agent before `scale` added it."""
@@ -168,7 +168,7 @@ class Judge:
             self.object("no code runs before its migration has succeeded", f"{run} starts before {missing[-1][0].name}")
 
     def _check_job(self, run: Run) -> None:
-        good = [each for each in self.past.entries if each.result is Result.GOOD]
+        good = [each for each in self.past.entries if each.result is ConfigurationOutcome.GOOD]
         # The commit follows the verdict at the same instant, unless a kill delays it.
         is_fresh = bool(good) and (
             self._ended_at[good[-1].number] == self._now or not self._cluster.launcher.is_running
@@ -245,7 +245,7 @@ class Judge:
 
     # Plans, verdicts and kills
 
-    def _read_plan(self, entry: Entry) -> None:
+    def _read_plan(self, entry: HistoryEntry) -> None:
         for action in entry.actions:
             self._cluster.note(f"plan: {action}")
             subject = action.split()[1].removesuffix(":")
@@ -256,9 +256,9 @@ class Judge:
             if "two processes run" in action:
                 self._doubled.add(subject)
 
-    def see_history(self, past: Past) -> None:
+    def see_history(self, past: ConfigurationHistory) -> None:
         for entry in past.entries:
-            before = self.past.entry(entry.number)
+            before = self.past.find_entry(entry.number)
             if before is None:
                 self._began_at[entry.number] = self._now
                 self._read_plan(entry)
@@ -274,9 +274,9 @@ class Judge:
                 self._check_verdict(entry)
         self.past = past
 
-    def _check_verdict(self, entry: Entry) -> None:
+    def _check_verdict(self, entry: HistoryEntry) -> None:
         draft, verdict = self._draft(entry), f"configuration {entry.number} is {entry.result}: {entry.reason}"
-        if entry.result is Result.GOOD and not entry.reason.startswith("it was not proven"):
+        if entry.result is ConfigurationOutcome.GOOD and not entry.reason.startswith("it was not proven"):
             if bad := self._list_bad(draft):
                 self.object("a bad program fails the change", f"{verdict} with {bad[0].name} {bad[0].program}")
             steps = [each for each in draft.agents.values() if each.role in STEPS and each.program.is_good]
@@ -320,7 +320,7 @@ class Judge:
     def list_unrest(self, status: TreeView) -> Iterator[tuple[str, str]]:
         """Yield the promises that do not hold yet. Without further disturbance, all must hold after a while."""
         latest = self.past.entries[-1]
-        if latest.result is Result.TRIAL:
+        if latest.result is ConfigurationOutcome.TRIAL:
             yield "every change ends", f"configuration {latest.number} is still on trial"
             return
         named = {(each.number, each.result) for each in (latest, self.past.in_force) if each is not None}
@@ -342,7 +342,7 @@ class Judge:
         for run in alive:
             if not _fits(good, run) and not (_fits(new, run) and run.program.is_good):
                 yield "what history says is what runs", f"{run} runs, and {latest.number} is {latest.result}"
-        if latest.result is Result.CANARY:
+        if latest.result is ConfigurationOutcome.CANARY:
             changed = [each.agent for each in alive if each.agent in good.agents and not _fits(good, each)]
             if len(changed) > len(set(changed)) and not self._moves_ports(new):
                 yield "a canary changes one member of each agent", f"{alive} run"

@@ -24,12 +24,12 @@ from support.simple_tree import MOST_STEPS
 from unit.daemon.root.drawn_configurations import JOB, SERVERS, SETTLE_S, Behavior, Program, agent_of, role_of
 from unit.daemon.root.simple_launcher import SimpleLauncher
 
-from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records import history
-from quaestor_actors.core.changes.history import Past
+from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.daemon.root.root import RootSupervisor
@@ -81,7 +81,7 @@ class Observer(Protocol):
     def see_start(self, run: Run) -> None: ...
     def see_exit(self, run: Run) -> None: ...
     def see_signal(self, run: Run) -> None: ...
-    def see_history(self, past: Past) -> None: ...
+    def see_history(self, past: ConfigurationHistory) -> None: ...
     def see_kill(self, victim: str) -> None: ...
     def see_failed_launch(self, error: str) -> None: ...
     def see_step(self) -> None: ...
@@ -240,7 +240,7 @@ class SimpleCluster(SimpleSystem):
                 self._replies[message.request_id] = message
             elif self.launcher.is_running:
                 self._inbox.append(message)
-            for each in message.members if isinstance(message, Changed) else ():
+            for each in message.members if isinstance(message, TreeChanged) else ():
                 self.note(f"  {each.member} is {each.state}: {each.reason}; {each.beside}")
         heard.clear()
 
@@ -281,7 +281,7 @@ class SimpleCluster(SimpleSystem):
 
     def _start_root(self) -> None:
         self._may_die()
-        self._root = self.create(RootSupervisor)
+        self._root = self.create_actor(RootSupervisor)
         self.send(self._root, self.launcher.start_root())
 
     def _send_to_root(self, message: object) -> None:
@@ -289,14 +289,14 @@ class SimpleCluster(SimpleSystem):
         self.send(self._root, message)
 
     def _read_history(self) -> None:
-        directory = self._directory / "log" / NAME / history.NAME
+        directory = self._directory / "log" / NAME / history.HISTORY_DIRECTORY_NAME
         if not directory.is_dir():
             return
         with os.scandir(directory) as entries:
             files = sorted((each.name, each.inode(), each.stat().st_mtime_ns) for each in entries)
         if files != self._history_files:
             self._history_files = files
-            past = history.History(directory).read()
+            past = history.HistoryStore(directory).read()
             self.note(f"history: {', '.join(f'{each.number} {each.result}' for each in past.entries[-3:])}")
             self.observer.see_history(past)
 

@@ -11,8 +11,8 @@ import pytest
 from support.simple_tree import SimpleTree, agent
 from thespian.actors import PoisonMessage
 
-from quaestor_actors.actors.messages.agent import AgentChanged, Command
-from quaestor_actors.actors.messages.launcher import Changed, Reload
+from quaestor_actors.actors.messages.agent import AgentChanged, MemberCommand
+from quaestor_actors.actors.messages.launcher import ReloadSpec, TreeChanged
 from quaestor_actors.core.member.state import Health
 
 Start = Callable[..., SimpleTree]
@@ -53,7 +53,7 @@ def test__agent_supervisor_ends_just_after_a_start__its_successor_finds_the_memb
 
 def test__killed_root__members_are_adopted_and_stopped_ones_stay_stopped(start: Start) -> None:
     tree = start(agent(count=3))
-    tree.command(Command.STOP, "Worker/2")
+    tree.command(MemberCommand.STOP, "Worker/2")
     before = tree.pids
     assert sorted(before) == ["Worker/1", "Worker/3"]
     tree.kill("root")
@@ -104,7 +104,7 @@ def test__two_processes_of_one_member__the_successor_keeps_the_known_one(start: 
 
 def test__full_disk__members_keep_running_and_are_found_by_their_marks(start: Start) -> None:
     tree = start(agent())
-    shutil.rmtree(tree.folder / "agents")
+    shutil.rmtree(tree.directory / "agents")
     tree.processes.exit(tree.member("Worker/1"))
     tree.settle()
     before = tree.pids
@@ -133,11 +133,11 @@ def test__configuration_changes_while_a_supervisor_starts__the_supervisor_gets_t
 def test__crashed_actor__reports_the_reason_and_is_replaced(start: Start, name: str) -> None:
     tree = start(agent())
     before = tree.pids
-    tree.send(tree.address_of(name), PoisonMessage("anything"))
+    tree.send(tree.parse_address(name), PoisonMessage("anything"))
     tree.pass_time(1.0)
-    replaced = next(each for each in tree.status().actors if each.name == name)
+    replaced = next(each for each in tree.fetch_status().actors if each.name == name)
     assert (replaced.state, replaced.restarts) == ("running", 1)
-    told = [each for message in tree.heard if isinstance(message, Changed) for each in message.actors]
+    told = [each for message in tree.heard if isinstance(message, TreeChanged) for each in message.actors]
     assert any(each.name == name and "a message could not be sent" in each.reason for each in told)
     assert tree.pids == before
     assert sorted(tree.discoverable) == [5001, 5002]
@@ -182,7 +182,7 @@ def test__command_while_a_supervisor_is_replaced__its_successor_carries_it_out(s
         tree.kill("agent/Worker")
         tree.settle()
     assert "agent/Worker" not in tree.actors, "it is backing off"
-    tree.command(Command.STOP, "Worker/2")
+    tree.command(MemberCommand.STOP, "Worker/2")
     tree.pass_time(1.0)
     assert tree.states == {"Worker/1": "serving", "Worker/2": "stopped"}
     assert list(tree.pids) == ["Worker/1"]
@@ -190,7 +190,7 @@ def test__command_while_a_supervisor_is_replaced__its_successor_carries_it_out(s
 
 def test__supervisor_ends_before_it_reports_removed_members__they_disappear_from_the_status(start: Start) -> None:
     tree = start(agent(count=2))
-    tree.send(tree.root, Reload(spec=replace(tree.spec, agents=(agent(count=1),))))
+    tree.send(tree.root, ReloadSpec(spec=replace(tree.spec, agents=(agent(count=1),))))
     while True:
         tree.fates[AgentChanged] = "lost"
         tree.world.look()

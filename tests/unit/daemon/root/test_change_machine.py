@@ -34,11 +34,11 @@ from unit.daemon.root.drawn_configurations import (
 )
 from unit.daemon.root.simple_cluster import LAUNCHER, MACHINE, VICTIMS, SimpleCluster
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.launcher import Step
+from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import CommandRequest, ReloadRequest, ScaleRequest
-from quaestor_actors.core.changes.plan import Plan
+from quaestor_actors.core.changes.plan import ChangePlan
 
 REST_S = 60
 """Without further disturbance, every change has ended after this time."""
@@ -131,7 +131,7 @@ class ChangeMachine(RuleBasedStateMachine):
 
     def decide(self, step: str) -> None:
         if self.judge.is_open:
-            self.cluster.ask(ReloadRequest, step=Step(step), by="anna")
+            self.cluster.ask(ReloadRequest, step=ConfigurationAction(step), by="anna")
 
     def scale(self, role: str, members: int) -> None:
         if name := self.find_agent(role):
@@ -147,9 +147,9 @@ class ChangeMachine(RuleBasedStateMachine):
 
     def command(self, command: str, role: str) -> None:
         if name := self.find_agent(role):
-            if command != Command.START:
-                (self.judge.stopped if command == Command.STOP else self.judge.restarted).add(name)
-            self.cluster.ask(CommandRequest, command=Command(command), selectors=(name,))
+            if command != MemberCommand.START:
+                (self.judge.stopped if command == MemberCommand.STOP else self.judge.restarted).add(name)
+            self.cluster.ask(CommandRequest, command=MemberCommand(command), selectors=(name,))
 
     def kill(self, victim: str) -> None:
         self.cluster.kill(victim)
@@ -183,12 +183,12 @@ class ChangeMachine(RuleBasedStateMachine):
         self.cluster.note(f"> saved {', '.join(map(describe, draft.agents.values()))}")
         self.cluster.write(draft.text)
 
-    def plan(self, **request: object) -> tuple[Plan, Draft] | None:
+    def plan(self, **request: object) -> tuple[ChangePlan, Draft] | None:
         """Return the plan that `apply` shows, and the files at that time; None: a kill has prevented it."""
         reply = self.cluster.ask(ConfigurationRequest, by="anna", only_plans=True, **request)
         return None if reply is None or reply.plan is None else (reply.plan, self.judge.drafts[self.cluster.read()])
 
-    def apply(self, shown: tuple[Plan, Draft] | None, **request: object) -> None:
+    def apply(self, shown: tuple[ChangePlan, Draft] | None, **request: object) -> None:
         """Confirm a plan."""
         if shown is None:
             return
@@ -201,14 +201,14 @@ class ChangeMachine(RuleBasedStateMachine):
         reply = self.confirm(plan, **request)
         if reply is None or reply.refusal:
             return
-        entry = judge.past.entry(reply.number)
+        entry = judge.past.find_entry(reply.number)
         if entry is not None and entry.number > last and "goes_back" not in request:
             if (found := judge.draft_of(entry)) is None or found.text != draft.text:
                 judge.object("a confirmed plan is what runs", f"configuration {entry.number} has other files")
         elif reply.number == last and not was_open and is_safe and "goes_back" not in request:
             judge.counts.clear()
 
-    def confirm(self, plan: Plan, **request: object) -> ConfigurationReply | None:
+    def confirm(self, plan: ChangePlan, **request: object) -> ConfigurationReply | None:
         return self.cluster.ask(ConfigurationRequest, by="anna", digest=plan.digest, **request)  # type: ignore[no-any-return]
 
     def find_agent(self, role: str) -> str | None:

@@ -13,10 +13,10 @@ from support.bystander import member_of
 from support.simple_traffic import SimpleTraffic
 from support.simple_tree import SimpleTree, agent, cluster, simple_tree
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadSpec
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
-from quaestor_actors.core.changes.verdict import Canary, Change, Verdict
+from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec
 
@@ -64,12 +64,12 @@ class Site:
         return {process.pid for processes in self.tree.members.values() for process in processes}
 
     @property
-    def verdicts(self) -> list[Verdict]:
+    def verdicts(self) -> list[ChangeVerdict]:
         return [each.verdict for each in self.tree.heard if isinstance(each, ChangeJudged)]
 
     @property
     def fault(self) -> str:
-        return next((each.fault for each in self.verdicts if each.fault), "")
+        return next((each.error for each in self.verdicts if each.error), "")
 
     def wait(self, seconds: float) -> None:
         self.tree.pass_time(seconds)
@@ -81,7 +81,12 @@ class Site:
         tree, (first, *others) = self.tree, self.tree.spec.agents
         spec = replace(tree.spec, agents=agents or (replace(first, arguments="v2"), *others))
         steps = plan_change(tree.spec, None, spec, dict.fromkeys(tree.members, RunningMember())).steps
-        tree.send(tree.root, Reload(spec=spec, change=Change(number=2, former=tree.spec, steps=steps, canary=canary)))
+        tree.send(
+            tree.root,
+            ReloadSpec(
+                spec=spec, change=ConfigurationChange(number=2, previous_spec=tree.spec, steps=steps, canary=canary)
+            ),
+        )
         tree.settle()
 
 
@@ -137,7 +142,7 @@ def test__release_that_is_no_worse__passes_after_the_settling_time(
     site.new = new
     site.change()
     site.wait(SETTLE_S + 0.1)
-    assert site.verdicts == [Verdict(number=2)]
+    assert site.verdicts == [ChangeVerdict(number=2)]
 
 
 def test__few_calls__the_change_waits_until_they_are_enough(begin: Start) -> None:
@@ -166,7 +171,7 @@ def test__canary_that_begins_to_fail__fails_also_after_actors_have_died(begin: S
     site = begin(KINDS[kind])
     site.change(canary=ONE)
     site.wait(25.0)
-    assert site.verdicts == [Verdict(number=2, is_canary=True)]
+    assert site.verdicts == [ChangeVerdict(number=2, is_canary=True)]
     site.tree.kill("agents")
     site.tree.kill("balancer")
     site.wait(3.0)
@@ -186,7 +191,7 @@ def test__promote__does_not_get_past_a_failing_canary(begin: Start, kind: str) -
     assert not site.fault
     site.change()
     site.wait(PROMPT_S)
-    assert [bool(each.fault) for each in site.verdicts if not each.is_canary] == [True]
+    assert [bool(each.error) for each in site.verdicts if not each.is_canary] == [True]
     assert kept <= site.alive
 
 
@@ -208,7 +213,7 @@ def test__outage_that_begins_before_the_last_old_member_leaves__counts_against_n
     site.old = site.new = {"": 1.0}
     site.change(canary=ONE)
     site.wait(15.0)
-    assert site.verdicts == [Verdict(number=2, is_canary=True)]
+    assert site.verdicts == [ChangeVerdict(number=2, is_canary=True)]
 
 
 def test__frontend_that_hangs__another_one_gives_the_numbers(begin: Start) -> None:
@@ -244,7 +249,7 @@ def test__addition__has_no_old_version(begin: Start, added: tuple[AgentSpec, ...
     site.new = {"": 1.0}
     site.change(*added)
     site.wait(SETTLE_S + 0.1)
-    assert site.verdicts == [Verdict(number=2)]
+    assert site.verdicts == [ChangeVerdict(number=2)]
 
 
 def test__other_agent_of_the_service__is_not_the_old_version(begin: Start) -> None:
@@ -252,13 +257,13 @@ def test__other_agent_of_the_service__is_not_the_old_version(begin: Start) -> No
     site.new = {"": 1.0}
     site.change(canary=ONE)
     site.wait(20.0)
-    assert site.verdicts == [Verdict(number=2, is_canary=True)]
+    assert site.verdicts == [ChangeVerdict(number=2, is_canary=True)]
 
 
 def test__rolling_restart__is_not_aborted(begin: Start) -> None:
     site = begin(WEB)
     site.new = {"": 1.0}
-    site.tree.command(Command.RESTART_ROLLING, "Web")
+    site.tree.command(MemberCommand.RESTART_ROLLING, "Web")
     site.wait(1.0)
     assert not site.first & site.alive
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.launcher import Reloaded
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.launcher import SpecReloaded
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.spec import StopSpec
 
@@ -18,7 +18,7 @@ Start = Callable[..., SimpleTree]
 def test__unknown_selector__the_command_is_not_carried_out(start: Start) -> None:
     tree = start(agent())
     before = tree.pids
-    tree.command(Command.RESTART, "Worker/1", "Nobody")
+    tree.command(MemberCommand.RESTART, "Worker/1", "Nobody")
     tree.pass_time(60.0)
     assert tree.pids == before
 
@@ -26,8 +26,8 @@ def test__unknown_selector__the_command_is_not_carried_out(start: Start) -> None
 def test__refused_configuration__does_not_take_effect(start: Start) -> None:
     tree = start(agent(), digest="old")
     tree.reload(replace(tree.spec, name="other", digest="new"))
-    assert [message.plan.refusal is None for message in tree.heard if isinstance(message, Reloaded)] == [False]
-    assert tree.status().configuration == "old"
+    assert [message.plan.refusal is None for message in tree.heard if isinstance(message, SpecReloaded)] == [False]
+    assert tree.fetch_status().configuration == "old"
 
 
 def test__stop__lets_members_finish_their_requests(start: Start) -> None:

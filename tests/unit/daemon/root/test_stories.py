@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -76,7 +76,7 @@ def test__failing_start__is_repeated_as_often_as_configured(start: Start) -> Non
     assert failed.state == "failed"
     assert failed.reason.startswith("No such file or directory: ")
     assert failed.reason.endswith("; given up after 3 failed starts in a row")
-    tree.command(Command.START, "Worker/1")
+    tree.command(MemberCommand.START, "Worker/1")
     assert tree.shown("Worker/1").state == "serving"
 
 
@@ -103,7 +103,7 @@ def test__depends_on__members_start_when_the_other_agent_serves__and_end_before_
     tree = start(web, store, first=Health.NOT_SERVING)
     tree.pass_time(50.0)
     assert list(tree.members) == ["Store/1"]
-    assert [each.waits_for for each in tree.status().agents] == [("Store (serving)",), ()]
+    assert [each.waits_for for each in tree.fetch_status().agents] == [("Store (serving)",), ()]
     tree.world.usual_health = Health.SERVING
     tree.settle()
     assert set(tree.states.values()) == {"serving"}
@@ -137,7 +137,7 @@ def test__essential_agent_gives_up__cluster_ends_as_failed(start: Start) -> None
     tree.processes.crash(tree.member("Store/1"))
     tree.pass_time(5.0)
     (ending,) = (message for message in tree.heard if isinstance(message, ClusterEnding))
-    assert ending.failed
+    assert ending.has_failed
     assert tree.has_stopped
     assert not tree.members
 
@@ -161,7 +161,7 @@ def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadlin
     stubborn = tree.member("Worker/1")
     child = tree.processes.fork(stubborn, takes_port=True)
     stubborn.ignores = child.ignores = {signal.SIGTERM}
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     tree.pass_time(6.875)
     assert stubborn.is_alive
     assert not tree.discoverable
@@ -175,7 +175,7 @@ def test__busy_member__is_drained_before_it_is_asked_to_end(start: Start) -> Non
     tree = start(agent(count=1, stop=StopSpec(drain_s=20.0)))
     busy = tree.member("Worker/1")
     tree.world.busy.add(busy.start_ticks)
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     tree.pass_time(10.0)
     assert tree.shown("Worker/1").state == "draining"
     assert not tree.discoverable
@@ -209,7 +209,7 @@ def test__changed_deadline__wakes_the_actor_at_the_new_time(start: Start) -> Non
     stubborn = tree.member("Worker/1")
     stubborn.ignores = {signal.SIGTERM}
     tree.pass_time(1.0)
-    tree.command(Command.STOP, "Worker/1")
+    tree.command(MemberCommand.STOP, "Worker/1")
     tree.pass_time(1.875)
     assert stubborn.is_alive
     tree.pass_time(0.125)

@@ -11,7 +11,7 @@ from support.profiles import examples
 from support.simple_tree import agent, cluster
 from support.tree_rules import TreeRules
 
-from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, RestartSpec, StopSpec
@@ -56,8 +56,11 @@ class TreeMachine(TreeRules):
     def cluster_starts(self, seed: int, variant: int) -> None:
         self.start(VARIANTS[variant], seed)
 
-    @rule(command=st.sampled_from(Command), who=st.sampled_from(["Worker", "Worker/1", "Worker/2", "Store", "Job/1"]))
-    def operator(self, command: Command, who: str) -> None:
+    @rule(
+        command=st.sampled_from(MemberCommand),
+        who=st.sampled_from(["Worker", "Worker/1", "Worker/2", "Store", "Job/1"]),
+    )
+    def operator(self, command: MemberCommand, who: str) -> None:
         self.command(command, who)
 
     @rule(variant=st.sampled_from(range(len(VARIANTS))))

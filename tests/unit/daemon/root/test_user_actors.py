@@ -11,10 +11,17 @@ import pytest
 from support.simple_tree import SimpleTree, agent
 from support.user_actors import Echo, Unreadable
 
-from quaestor_actors.actors.messages.launcher import Changed, ClusterEnding
-from quaestor_actors.actors.messages.user_actor import Answer, FindActor, Letter, Located, Refused, packed
+from quaestor_actors.actors.messages.launcher import ClusterEnding, TreeChanged
+from quaestor_actors.actors.messages.user_actor import (
+    ActorAnswer,
+    ActorEnvelope,
+    ActorMessageRefused,
+    FindActor,
+    FindActorReply,
+    pack_message,
+)
 from quaestor_actors.actors.messages.view import ActorView
-from quaestor_actors.core.hosts.finding import Trouble
+from quaestor_actors.core.hosts.finding import ActorProblem
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 
@@ -24,12 +31,12 @@ ECHO = ActorSpec(name="Echo", class_name="support.user_actors:Echo")
 OTHER = replace(ECHO, name="Other")
 
 
-def find(tree: SimpleTree, name: str = "Echo") -> Located:
+def find(tree: SimpleTree, name: str = "Echo") -> FindActorReply:
     tree._requests += 1
     request_id = f"find {tree._requests}"
     tree.send(tree.root, FindActor(request_id=request_id, name=name))
     tree.settle()
-    (found,) = [one for one in tree.heard if isinstance(one, Located) and one.request_id == request_id]
+    (found,) = [one for one in tree.heard if isinstance(one, FindActorReply) and one.request_id == request_id]
     return found
 
 
@@ -39,7 +46,7 @@ def post(tree: SimpleTree, message: Any, name: str = "Echo") -> str:
     request_id = f"ask {tree._requests}"
     address = find(tree, name).address
     assert address is not None
-    tree.send(address, Letter(to=name, payload=packed(message), request_id=request_id))
+    tree.send(address, ActorEnvelope(to=name, payload=pack_message(message), request_id=request_id))
     tree.settle()
     return request_id
 
@@ -47,9 +54,9 @@ def post(tree: SimpleTree, message: Any, name: str = "Echo") -> str:
 def answer(tree: SimpleTree, request_id: str) -> Any:
     """Return the answer to a request, or its refusal; None if there is neither."""
     for one in tree.heard:
-        if isinstance(one, Answer) and one.request_id == request_id:
+        if isinstance(one, ActorAnswer) and one.request_id == request_id:
             return pickle.loads(one.payload)  # noqa: S301 - just pickled
-        if isinstance(one, Refused) and one.request_id == request_id:
+        if isinstance(one, ActorMessageRefused) and one.request_id == request_id:
             return one
     return None
 
@@ -59,7 +66,7 @@ def ask(tree: SimpleTree, message: Any, name: str = "Echo") -> Any:
 
 
 def shown(tree: SimpleTree, name: str = "Echo") -> ActorView:
-    return next(each for each in tree.status().actors if each.name == f"actor/{name}")
+    return next(each for each in tree.fetch_status().actors if each.name == f"actor/{name}")
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -82,7 +89,7 @@ def test__crash__refuses_the_request_and_the_next_incarnation_begins_anew(start:
     tree = start(actors=(ECHO,))
     post(tree, ("say", 1))
     refused = ask(tree, "crash")
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, ActorMessageRefused)
     assert refused.reason.startswith("Echo crashed: ValueError: too hot (in receive, ")
     assert "user_actors.py:" in refused.reason
     assert not refused.is_untouched
@@ -96,7 +103,7 @@ def test__killed_actor__is_the_only_one_replaced(start: Start) -> None:
     tree.kill("actor/Echo")
     tree.settle()
     assert shown(tree).reason == "its process ended unexpectedly; restarted"
-    assert {each.name: each.restarts for each in tree.status().actors if each.restarts} == {"actor/Echo": 1}
+    assert {each.name: each.restarts for each in tree.fetch_status().actors if each.restarts} == {"actor/Echo": 1}
 
 
 def test__failing_start__backs_off_and_the_tree_keeps_running(start: Start) -> None:
@@ -106,7 +113,7 @@ def test__failing_start__backs_off_and_the_tree_keeps_running(start: Start) -> N
     assert shown(tree).restarts > 12
     assert "OSError: the device is not there" in shown(tree).reason
     found = find(tree)
-    assert (found.address, found.standing.trouble) == (None, Trouble.AWAY)
+    assert (found.address, found.standing.trouble) == (None, ActorProblem.AWAY)
     assert ask(tree, "hi", "Other")[1] == "hello"
 
 
@@ -117,11 +124,13 @@ def test__limit_passed__only_this_actor_is_given_up(start: Start) -> None:
         tree.pass_time(1.0)
     assert shown(tree).state == "failed"
     found = find(tree)
-    assert found.standing.trouble is Trouble.ENDED
+    assert found.standing.trouble is ActorProblem.ENDED
     assert found.standing.reason.startswith("it was given up: ValueError: too hot")
     assert not any(isinstance(message, ClusterEnding) for message in tree.heard)
     assert tree.incarnation == 1
-    updates = [each for one in tree.heard if isinstance(one, Changed) for each in one.actors if each.state == "failed"]
+    updates = [
+        each for one in tree.heard if isinstance(one, TreeChanged) for each in one.actors if each.state == "failed"
+    ]
     assert [each.name for each in updates] == ["actor/Echo"]
     tree.stop()
     assert tree.has_stopped
@@ -132,7 +141,7 @@ def test__given_up__essential__ends_the_cluster_as_failed(start: Start) -> None:
     tree = start(agent(), actors=(spec, OTHER))
     ask(tree, "crash")
     (ending,) = [message for message in tree.heard if isinstance(message, ClusterEnding)]
-    assert ending.failed
+    assert ending.has_failed
     assert ending.reason.startswith("the essential actor Echo was given up: ValueError: too hot")
     assert tree.has_stopped
 
@@ -164,17 +173,17 @@ def test__missing_class__is_explained(start: Start) -> None:
 def test__unreadable_message__is_refused_without_a_crash(start: Start) -> None:
     tree = start(actors=(ECHO,))
     refused = ask(tree, Unreadable())
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, ActorMessageRefused)
     assert refused.reason.startswith("a message cannot be read (LookupError: no)")
     assert shown(tree).restarts == 0
 
 
 def test__message_for_a_former_actor_at_this_address__is_left_untouched(start: Start) -> None:
     tree = start(actors=(ECHO,))
-    tree.send(find(tree).address, Letter(to="Former", payload=packed("crash"), request_id="x"))
+    tree.send(find(tree).address, ActorEnvelope(to="Former", payload=pack_message("crash"), request_id="x"))
     tree.settle()
     refused = answer(tree, "x")
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, ActorMessageRefused)
     assert refused.is_untouched
     assert shown(tree).restarts == 0
 
@@ -262,8 +271,8 @@ def test__reload__starts_stops_and_replaces(start: Start) -> None:
     assert ask(tree, "seen", "Other") == (("", 1),)
     assert ask(tree, "hi", "Third")[1] == "hello"
     tree.reload(replace(tree.spec, actors=(changed,)))
-    assert [each.name for each in tree.status().actors if each.name.startswith("actor/")] == ["actor/Echo"]
-    assert find(tree, "Other").standing.trouble is Trouble.UNKNOWN
+    assert [each.name for each in tree.fetch_status().actors if each.name.startswith("actor/")] == ["actor/Echo"]
+    assert find(tree, "Other").standing.trouble is ActorProblem.UNKNOWN
 
 
 def test__reload__given_up_actor_starts_with_new_settings(start: Start) -> None:

@@ -22,9 +22,9 @@ from quaestor_actors.operations.queries.hosts import (
     THIS_HOST,
     ask_hosts,
     ask_root,
-    fetch_status,
-    hosts_of,
-    running_cluster,
+    fetch_status_by_name,
+    find_running_cluster,
+    index_hosts_by_name,
 )
 
 ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
@@ -41,18 +41,18 @@ def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Comma
 
 
 def test__one_machine__is_one_host_without_a_name(commanded: CommandedTree) -> None:
-    hosts, answers = ask_hosts(running_cluster(None), StatusRequest(request_id=""))
+    hosts, answers = ask_hosts(find_running_cluster(None), StatusRequest(request_id=""))
     (host,) = hosts.values()
     assert (host.name, host.is_current, answers) == (THIS_HOST, True, {})
     assert host.tree is not None
     assert {member.member: member.state for member in host.tree.members} == commanded.tree.states
-    shown = fetch_status(None)
+    shown = fetch_status_by_name(None)
     assert (shown.own_host, shown.hosts) == ("", ())
-    assert hosts_of(shown).keys() == {THIS_HOST}
+    assert index_hosts_by_name(shown).keys() == {THIS_HOST}
 
 
 def test__answers__are_those_of_the_one_host(commanded: CommandedTree) -> None:
-    directory = running_cluster(None)
+    directory = find_running_cluster(None)
     _, answers = ask_hosts(directory, LoadsRequest(request_id=""))
     assert answers.keys() == {THIS_HOST}
     assert isinstance(answers[THIS_HOST], LoadsReply)
@@ -68,10 +68,10 @@ def test__verbs__ask_only_what_an_earlier_version_answers(commanded: CommandedTr
 
 
 def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(commanded: CommandedTree) -> None:
-    directory, tree = running_cluster(None), commanded.tree
+    directory, tree = find_running_cluster(None), commanded.tree
 
     def end() -> None:
-        (directory / runtime_directory.SYSTEM_NAME).unlink()
+        (directory / runtime_directory.SYSTEM_FILE_NAME).unlink()
         tree.hang(tree.process_of_actor("root"))
 
     commanded.happens = [end]

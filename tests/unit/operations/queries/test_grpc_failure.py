@@ -5,18 +5,18 @@ from __future__ import annotations
 import grpc
 import pytest
 
-from quaestor_actors.operations.queries.grpc_failure import failure
-from quaestor_actors.operations.queries.server_access import Access
+from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error
+from quaestor_actors.operations.queries.server_access import ConnectionOptions
 
-PLAIN = Access(timeout_s=5.0)
-TLS = Access(timeout_s=5.0, use_tls=True)
-LOGIN = Access(timeout_s=5.0, use_tls=True, client_certificate="c.pem")
+PLAIN = ConnectionOptions(timeout_s=5.0)
+TLS = ConnectionOptions(timeout_s=5.0, use_tls=True)
+LOGIN = ConnectionOptions(timeout_s=5.0, use_tls=True, client_certificate="c.pem")
 
 
-def said(code: grpc.StatusCode, details: str | None, access: Access = PLAIN) -> str:
+def said(code: grpc.StatusCode, details: str | None, access: ConnectionOptions = PLAIN) -> str:
     """Return the message about a failed call."""
     error = grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=details)
-    sentence = failure(error, address="a:1", access=access, service="some.Service")
+    sentence = explain_rpc_error(error, address="a:1", access=access, service="some.Service")
     assert sentence.isprintable()
     return sentence
 
@@ -69,7 +69,7 @@ def said(code: grpc.StatusCode, details: str | None, access: Access = PLAIN) -> 
         ),
     ],
 )
-def test__no_connection__names_cause_and_remedy(details: str, access: Access, sentence: str) -> None:
+def test__no_connection__names_cause_and_remedy(details: str, access: ConnectionOptions, sentence: str) -> None:
     assert said(grpc.StatusCode.UNAVAILABLE, details, access) == f"no connection to a:1: {sentence}"
 
 

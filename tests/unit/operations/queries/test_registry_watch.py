@@ -20,7 +20,7 @@ from quaestor_actors.core.store import (
     WatchBatch,
 )
 from quaestor_actors.operations.queries.registry_watch import StoreWatch
-from quaestor_actors.operations.views.registry import EntryChange, location_text
+from quaestor_actors.operations.views.registry import EntryChange, format_location
 
 Part = WatchBatch | StoreError
 
@@ -55,11 +55,11 @@ def follow(store: ScriptedStore) -> list[str]:
     told: list[str] = []
 
     def show(changes: Sequence[EntryChange]) -> None:
-        told.extend(f"{change.kind} {location_text(change.entry.location)}" for change in changes)
+        told.extend(f"{change.kind} {format_location(change.entry.location)}" for change in changes)
 
     async def run() -> None:
         as_store: Store = store  # type: ignore[assignment]  # only what a watch uses
-        await StoreWatch(as_store, show=show, say=told.append).run({})
+        await StoreWatch(as_store, print_changes=show, report=told.append).run({})
 
     with pytest.raises(StoreDeniedError):
         asyncio.run(run())

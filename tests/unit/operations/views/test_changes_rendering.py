@@ -9,11 +9,16 @@ from support.listings import NOW, SHOWN, member
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.operations.views.canary import Side, side_documents, side_lines, sides
-from quaestor_actors.operations.views.changes import change_lines
-from quaestor_actors.operations.views.explain import Explained, explain_listing
-from quaestor_actors.operations.views.listing import Form, rendered
-from quaestor_actors.operations.views.status import ClusterStatus, status_listing
+from quaestor_actors.operations.views.canary import (
+    CanarySide,
+    build_canary_sides,
+    build_side_documents,
+    format_side_table,
+)
+from quaestor_actors.operations.views.changes import format_change_lines
+from quaestor_actors.operations.views.explain import MemberExplanation, build_explain_listing
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
+from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing
 
 GOOD = ConfigurationView(number=3, result="good", reason="", at=NOW - 70, by="ann", how="apply", former=2)
 TRIAL = replace(GOOD, result="on_trial")
@@ -58,12 +63,12 @@ DECIDE = "`quaestor promote` gives it to all, `quaestor abort` brings back 2"
 def test__last_configuration__has_a_line_unless_it_is_in_force(
     change: ConfigurationView | None, agent: AgentView, line: str
 ) -> None:
-    assert change_lines(change, [agent], NOW) == ([line] if line else [])
+    assert format_change_lines(change, [agent], NOW) == ([line] if line else [])
 
 
 def test__files_with_faults__are_told_instead_of_a_failure_before_them() -> None:
-    assert change_lines(ROLLED_BACK, [CALM], NOW, FAULTS) == [REFUSED]
-    assert change_lines(TRIAL, [CHANGING], NOW, FAULTS) == [f"configuration 3 is on trial {HAS_IT}", REFUSED]
+    assert format_change_lines(ROLLED_BACK, [CALM], NOW, FAULTS) == [REFUSED]
+    assert format_change_lines(TRIAL, [CHANGING], NOW, FAULTS) == [f"configuration 3 is on trial {HAS_IT}", REFUSED]
 
 
 def tree(change: ConfigurationView, agent: AgentView, *members: MemberView) -> TreeView:
@@ -72,7 +77,7 @@ def tree(change: ConfigurationView, agent: AgentView, *members: MemberView) -> T
 
 def test__status__trial__is_told_once_and_successors_in_their_rows() -> None:
     one = member(1, beside="its successor (pid 77, port 5199) is serving")
-    text = rendered(status_listing(replace(SHOWN, tree=tree(TRIAL, CHANGING, one))), Form.WIDE)
+    text = render_listing(build_status_listing(replace(SHOWN, tree=tree(TRIAL, CHANGING, one))), OutputFormat.WIDE)
     assert "to be replaced" not in text
     assert text.count("on trial") == 1
     assert "cluster start; its successor (pid 77, port 5199) is serving" in text
@@ -84,27 +89,27 @@ def test__status__several_hosts__each_tells_its_own_configuration() -> None:
         HostView(name=name, address="", state="joined", since=NOW, reason="", tree=each, tree_at=NOW, is_current=True)
         for name, each in trees.items()
     )
-    shown = ClusterStatus(tree=trees["a1"], launcher_pid=1, now=NOW, own_host="a1", hosts=hosts, refused=FAULTS)
-    head = status_listing(shown).head
+    shown = ClusterStatus(tree=trees["a1"], launcher_pid=1, now=NOW, own_host="a1", hosts=hosts, config_errors=FAULTS)
+    head = build_status_listing(shown).header_lines
     assert f"a1: {REFUSED}" in head
     assert [line for line in head if line.startswith("a2: ")] == [f"a2: {ROLLED_BACK.differs}; there {RETRY}"]
 
 
 def explained(change: ConfigurationView, agent: AgentView, one: MemberView | None) -> str:
-    known = Explained(
+    known = MemberExplanation(
         cluster="demo",
         agent=agent,
         member=one,
         members=(),
         supervisor=None,
-        started=None,
+        process_started_at=None,
         events=(),
         output=(),
         output_path=None,
         now=NOW,
         change=change,
     )
-    return rendered(explain_listing(known), Form.TABLE)
+    return render_listing(build_explain_listing(known), OutputFormat.TABLE)
 
 
 def test__explain__tells_which_configuration_a_member_has() -> None:
@@ -152,14 +157,14 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
         event(4, "starting", "added to the configuration", restarts=0),
     ]
     loads = [LoadView(service="Worker", address=f"localhost:{5160 + n}", standing="", load=n / 8) for n in (1, 2, 4)]
-    found = sides({"": tree(CANARY, CHANGING, *members)}, {"": events}, {"": loads})
-    old = Side(
+    found = build_canary_sides({"": tree(CANARY, CHANGING, *members)}, {"": events}, {"": loads})
+    old = CanarySide(
         agent="Worker",
         host="",
-        number=2,
+        configuration_number=2,
         is_canary=False,
         members=("Worker/2", "Worker/3", "Worker/4"),
-        serving=2,
+        serving_count=2,
         failures=1,
         restarts=0,
         load=0.375,
@@ -167,35 +172,48 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
     )
     new = replace(
         old,
-        number=3,
+        configuration_number=3,
         is_canary=True,
         members=("Worker/1",),
-        serving=1,
+        serving_count=1,
         failures=1,
         restarts=2,
         load=0.125,
         error_rate=0.4,
     )
     assert found == [old, new]
-    assert side_lines(found, 90) == [
+    assert format_side_table(found, 90) == [
         "CONFIGURATION  SERVING  FAILURES  RESTARTS  LOAD  ERRORS  MEMBERS",
         "2              2/3      1         0         0.38  2.5%    Worker/2, Worker/3 and Worker/4",
         "3 canary       1/1      1         2         0.12  40%     Worker/1",
     ]
-    assert [each["configuration"] for each in side_documents(found)] == [2, 3]
+    assert [each["configuration"] for each in build_side_documents(found)] == [2, 3]
 
 
 def test__canary__successor_that_still_proves_itself__is_no_restart_of_the_member() -> None:
     events = [event(1, "successor starting", "its configuration changed")]
-    old, new = sides({"": tree(CANARY, CHANGING, member(1))}, {"": events}, {})
+    old, new = build_canary_sides({"": tree(CANARY, CHANGING, member(1))}, {"": events}, {})
     assert (old.restarts, old.load, new.members) == (0, None, ())
-    assert side_lines([old, new], None)[2].split() == ["3", "canary", "0/0", "0", "0", "-", "-", "none", "of", "Worker"]
+    assert format_side_table([old, new], None)[2].split() == [
+        "3",
+        "canary",
+        "0/0",
+        "0",
+        "0",
+        "-",
+        "-",
+        "none",
+        "of",
+        "Worker",
+    ]
 
 
 def test__canary__agents_that_it_does_not_change__are_left_out() -> None:
-    assert sides({"a1": tree(CANARY, CALM, member(1)), "a2": tree(TRIAL, CHANGING, member(1))}, {}, {}) == []
+    assert (
+        build_canary_sides({"a1": tree(CANARY, CALM, member(1)), "a2": tree(TRIAL, CHANGING, member(1))}, {}, {}) == []
+    )
 
 
 def test__files_change_during_a_canary__have_a_line_of_their_own():
     differs = "the files have changed since configuration 3"
-    assert change_lines(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]
+    assert format_change_lines(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]

@@ -12,9 +12,9 @@ from support.listings import NOW, ON_HOSTS, SHOWN, host
 from testbed.cluster import ROOT
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, PlaceView, RegistryView
-from quaestor_actors.operations.views.hosts import hosts_listing
-from quaestor_actors.operations.views.listing import Form, rendered
-from quaestor_actors.operations.views.status import ClusterStatus, coordinator_of, status_listing
+from quaestor_actors.operations.views.hosts import build_hosts_listing
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
+from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, find_coordinator
 
 VIEW = CoordinationView(
     host="a1",
@@ -29,17 +29,17 @@ VIEW = CoordinationView(
 )
 
 
-def status(view: CoordinationView | None, form: Form) -> str:
+def status(view: CoordinationView | None, form: OutputFormat) -> str:
     shown = replace(SHOWN, tree=replace(SHOWN.tree, coordination=view))
-    return rendered(status_listing(shown), form, width=160)
+    return render_listing(build_status_listing(shown), form, width=160)
 
 
 def test__single_host__status_has_no_coordination() -> None:
-    assert "coordination" not in json.loads(status(None, Form.JSON))
+    assert "coordination" not in json.loads(status(None, OutputFormat.JSON))
 
 
 def test__coordination__document_matches_its_schema() -> None:
-    document = json.loads(status(VIEW, Form.JSON))
+    document = json.loads(status(VIEW, OutputFormat.JSON))
     schema: dict[str, Any] = json.loads((ROOT / "docs" / "schemas" / "status.json").read_text())
     schema["properties"]["coordination"]["additionalProperties"] = False
     jsonschema.validate(document, schema)
@@ -48,14 +48,14 @@ def test__coordination__document_matches_its_schema() -> None:
 
 
 def test__store_trouble_and_unclaimed_members__are_in_the_summary() -> None:
-    head = status(VIEW, Form.TABLE)
+    head = status(VIEW, OutputFormat.TABLE)
     assert "hosts: no connection to 10.0.0.7:2379; floating members here end when this host's lease expires" in head
     assert "Cron/2 is assigned to a2, which has not claimed it yet" in head
     assert "Cron/1 is to run" not in head
 
 
 def test__host_without_a_role_and_members_that_a_newer_configuration_lacks__are_in_the_summary() -> None:
-    head = status(replace(VIEW, unlisted=("a3",), withheld=("Purge/1",)), Form.TABLE)
+    head = status(replace(VIEW, unlisted=("a3",), withheld=("Purge/1",)), OutputFormat.TABLE)
     assert "host a3 does not coordinate, and gets no floating members" in head
     assert "Purge/1: not run: in the configuration of a1, but not in a newer one" in head
 
@@ -72,17 +72,17 @@ def two_hosts() -> ClusterStatus:
 
 
 def test__several_hosts__coordination_comes_from_a_host_that_can_use_the_store() -> None:
-    head = rendered(status_listing(two_hosts()), Form.TABLE, width=200)
+    head = render_listing(build_status_listing(two_hosts()), OutputFormat.TABLE, width=200)
     assert "2/2 hosts answer, a2 coordinates" in head
     assert "a2: hosts: no connection to 10.0.0.7:2379; floating members here end when" in head
     assert head.count("Cron/2 is assigned to a2, which has not claimed it yet") == 1
-    document = json.loads(rendered(status_listing(two_hosts()), Form.JSON))
+    document = json.loads(render_listing(build_status_listing(two_hosts()), OutputFormat.JSON))
     jsonschema.validate(document, json.loads((ROOT / "docs" / "schemas" / "status.json").read_text()))
     assert (document["coordinator"], document["coordination"]["host"]) == ("a2", "a1")
 
 
 def test__hosts__names_the_coordinator() -> None:
-    document = json.loads(rendered(hosts_listing(two_hosts()), Form.JSON))
+    document = json.loads(render_listing(build_hosts_listing(two_hosts()), OutputFormat.JSON))
     assert document["coordinator"] == "a2"
     assert [each["coordinates"] for each in document["hosts"]] == [False, True]
 
@@ -109,10 +109,10 @@ def coordinated(name: str, coordinator: str, trouble: str = "") -> HostView:
 def test__coordinator__comes_from_a_host_that_can_use_the_store(
     hosts: tuple[HostView, ...], expected: str | None
 ) -> None:
-    assert coordinator_of(replace(ON_HOSTS, hosts=hosts)) == expected
+    assert find_coordinator(replace(ON_HOSTS, hosts=hosts)) == expected
 
 
 def test__coordinator__without_a_store__is_the_first_host() -> None:
     in_memory = replace(IN_ETCD, store="memory")
-    assert coordinator_of(replace(ON_HOSTS, tree=replace(SHOWN.tree, registry=in_memory))) == "a1"
-    assert coordinator_of(replace(ON_HOSTS, tree=replace(SHOWN.tree, registry=IN_ETCD))) is None
+    assert find_coordinator(replace(ON_HOSTS, tree=replace(SHOWN.tree, registry=in_memory))) == "a1"
+    assert find_coordinator(replace(ON_HOSTS, tree=replace(SHOWN.tree, registry=IN_ETCD))) is None

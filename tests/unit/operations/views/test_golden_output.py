@@ -15,7 +15,7 @@ from testbed.cluster import ROOT
 from unit.cli.history_listings import history_listings
 from unit.cli.peers_listings import peers_listings
 
-from quaestor_actors.operations.views.listing import Form, ShownList, rendered
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
 
 GOLDEN = Path(__file__).with_name("golden")
 SCHEMAS = ROOT / "docs" / "schemas"
@@ -41,7 +41,7 @@ LIKE = {
 """Lists whose document has the schema of another list."""
 
 
-def every_list() -> dict[str, ShownList[Any]]:
+def every_list() -> dict[str, OutputListing[Any]]:
     """Return one list of each kind, by name."""
     return {**listings(), **peers_listings(), **history_listings()}
 
@@ -65,26 +65,29 @@ def strict(schema: Any) -> Any:
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("width", [60, 100, 160])
 def test__table__at_a_width(name: str, width: int) -> None:
-    expect_golden(GOLDEN / f"{name}-{width}.txt", rendered(every_list()[name], Form.TABLE, width=width))
+    expect_golden(GOLDEN / f"{name}-{width}.txt", render_listing(every_list()[name], OutputFormat.TABLE, width=width))
 
 
 @pytest.mark.parametrize("name", NAMES)
-@pytest.mark.parametrize("form", [Form.WIDE, Form.TSV, Form.YAML])
-def test__other_forms(name: str, form: Form) -> None:
-    suffix = "txt" if form is Form.WIDE else form.value
-    expect_golden(GOLDEN / f"{name}-{form.value}.{suffix}", rendered(every_list()[name], form))
+@pytest.mark.parametrize("form", [OutputFormat.WIDE, OutputFormat.TSV, OutputFormat.YAML])
+def test__other_forms(name: str, form: OutputFormat) -> None:
+    suffix = "txt" if form is OutputFormat.WIDE else form.value
+    expect_golden(GOLDEN / f"{name}-{form.value}.{suffix}", render_listing(every_list()[name], form))
 
 
 @pytest.mark.parametrize(
     "name", ["status", "tree", "events", "hosts", "status-of-hosts", "doctor", "top", "peers", "history", "xds"]
 )
 def test__colours__in_a_terminal(name: str) -> None:
-    expect_golden(GOLDEN / f"{name}-colours.txt", rendered(every_list()[name], Form.TABLE, width=100, has_colours=True))
+    expect_golden(
+        GOLDEN / f"{name}-colours.txt",
+        render_listing(every_list()[name], OutputFormat.TABLE, width=100, has_colours=True),
+    )
 
 
 @pytest.mark.parametrize("name", [*NAMES, "version"])
 def test__json__matches_its_schema_without_further_fields(name: str) -> None:
-    document = json.loads(rendered(every_list()[name], Form.JSON))
+    document = json.loads(render_listing(every_list()[name], OutputFormat.JSON))
     schema = schema_of(name)
     jsonschema.Draft7Validator.check_schema(schema)
     jsonschema.Draft7Validator(schema).validate(document)
@@ -95,14 +98,16 @@ def test__json__matches_its_schema_without_further_fields(name: str) -> None:
 @pytest.mark.parametrize("name", [*NAMES, "version"])
 def test__yaml__is_the_same_document(name: str) -> None:
     listing = every_list()[name]
-    assert yaml.safe_load(rendered(listing, Form.YAML)) == json.loads(rendered(listing, Form.JSON))
+    assert yaml.safe_load(render_listing(listing, OutputFormat.YAML)) == json.loads(
+        render_listing(listing, OutputFormat.JSON)
+    )
 
 
 def test__compact__documents_can_be_concatenated() -> None:
     listing = every_list()["plan"]
-    assert "\n" not in rendered(listing, Form.JSON, is_compact=True)
-    two = "\n".join([rendered(listing, Form.YAML, is_compact=True)] * 2)
-    assert list(yaml.safe_load_all(two)) == [json.loads(rendered(listing, Form.JSON))] * 2
+    assert "\n" not in render_listing(listing, OutputFormat.JSON, is_compact=True)
+    two = "\n".join([render_listing(listing, OutputFormat.YAML, is_compact=True)] * 2)
+    assert list(yaml.safe_load_all(two)) == [json.loads(render_listing(listing, OutputFormat.JSON))] * 2
 
 
 OF_THE_API = {"overview", "usage", "change", "logs"}
@@ -119,14 +124,14 @@ def test__every_schema__belongs_to_a_list() -> None:
 
 
 def test__schema__has_all_states() -> None:
-    from quaestor_actors.core.agent.state import Phase  # noqa: PLC0415 - likewise
+    from quaestor_actors.core.agent.state import AgentPhase  # noqa: PLC0415 - likewise
     from quaestor_actors.core.member.state import MemberState  # noqa: PLC0415 - likewise
     from quaestor_actors.core.tree.child_actors import ActorState  # noqa: PLC0415 - nothing else here needs it
 
     properties = schema_of("status")["properties"]
     for kind, field, words in (
         ("members", "state", MemberState),
-        ("agents", "phase", Phase),
+        ("agents", "phase", AgentPhase),
         ("actors", "state", ActorState),
     ):
         documented = properties[kind]["items"]["properties"][field]["examples"]

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.actors.messages.view import HostView, TreeView
-from quaestor_actors.operations.views.status import APPLY, difference_lines
+from quaestor_actors.operations.views.status import APPLY_ADVICE, describe_host_differences
 
 
 def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: str) -> HostView:
@@ -29,12 +29,12 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
     [
         ([], ()),
         ([host("a1"), host("a2"), host("a3")], ()),
-        ([host("a1"), host("a2", "c2"), host("a3")], (f"a2 has another configuration than a1 and a3: {APPLY}",)),
-        ([host("a1", "c2"), host("a2"), host("a3")], (f"a1 has another configuration than a2 and a3: {APPLY}",)),
-        ([host("a1"), host("a2", "c2")], (f"a1 and a2 have different configurations: {APPLY}",)),
+        ([host("a1"), host("a2", "c2"), host("a3")], (f"a2 has another configuration than a1 and a3: {APPLY_ADVICE}",)),
+        ([host("a1", "c2"), host("a2"), host("a3")], (f"a1 has another configuration than a2 and a3: {APPLY_ADVICE}",)),
+        ([host("a1"), host("a2", "c2")], (f"a1 and a2 have different configurations: {APPLY_ADVICE}",)),
         (
             [host("a1"), host("a2", "c2"), host("a3"), host("a4", "c2"), host("a5")],
-            (f"a2 and a4 have another configuration than a1, a3 and a5: {APPLY}",),
+            (f"a2 and a4 have another configuration than a1, a3 and a5: {APPLY_ADVICE}",),
         ),
         (
             [host("a1"), host("a2", "c1", "0.2.0"), host("a3")],
@@ -52,4 +52,4 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
     ],
 )
 def test__difference_lines(hosts: list[HostView], lines: tuple[str, ...]) -> None:
-    assert difference_lines(hosts) == lines
+    assert describe_host_differences(hosts) == lines

@@ -7,9 +7,9 @@ from dataclasses import replace
 from support.listings import SHOWN, member
 
 from quaestor_actors.actors.messages.view import AgentView
-from quaestor_actors.core.changes.plan import Action, Plan
-from quaestor_actors.operations.views.listing import Form, rendered
-from quaestor_actors.operations.views.plan import plan_listing, under_way
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
+from quaestor_actors.operations.views.plan import build_plan_listing, list_unfinished_actions
 
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=(), to_replace=("Worker/1", "Worker/2"))
 MEMBERS = (
@@ -22,25 +22,25 @@ MEMBERS = (
 
 
 def test__configuration_in_force__lists_unfinished_and_pending_actions() -> None:
-    doing = under_way(replace(SHOWN.tree, agents=(AGENT,), members=MEMBERS))
+    doing = list_unfinished_actions(replace(SHOWN.tree, agents=(AGENT,), members=MEMBERS))
     assert [str(action) for action in doing] == [
         "replace  Worker/1: under way: stopping: its configuration changed",
         "replace  Worker/2: not begun, as it is not its turn yet",
         "start    Worker/3: under way: starting: added",
     ]
-    listing = plan_listing(Plan(), cluster="demo", file="f", doing=doing)
-    assert listing.notes == ("f: the cluster has it, and is still carrying it out",)
+    listing = build_plan_listing(ChangePlan(), cluster="demo", file="f", unfinished_actions=doing)
+    assert listing.remarks == ("f: the cluster has it, and is still carrying it out",)
     assert (listing.document["actions"], len(listing.document["under_way"])) == ([], 3)
 
 
 def test__terminal__long_lines_go_on_below() -> None:
     detail = "commandLineArguments: --workers 2 -> --workers 4; startupWaitSeconds: 8 -> 20"
-    plan = Plan(actions=(Action(subject="Worker/1", verb="replace", detail=detail),))
-    listing = plan_listing(plan, cluster="demo", file="f", width=50)
-    assert rendered(listing, Form.TABLE, width=50).splitlines() == [
+    plan = ChangePlan(actions=(PlanAction(subject="Worker/1", verb="replace", detail=detail),))
+    listing = build_plan_listing(plan, cluster="demo", file="f", width=50)
+    assert render_listing(listing, OutputFormat.TABLE, width=50).splitlines() == [
         "replace  Worker/1: commandLineArguments: --workers",
         "         2 -> --workers 4; startupWaitSeconds: 8",
         "         -> 20",
     ]
-    whole = plan_listing(plan, cluster="demo", file="f")
-    assert rendered(whole, Form.TABLE) == f"replace  Worker/1: {detail}"
+    whole = build_plan_listing(plan, cluster="demo", file="f")
+    assert render_listing(whole, OutputFormat.TABLE) == f"replace  Worker/1: {detail}"

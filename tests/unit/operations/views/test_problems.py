@@ -9,17 +9,17 @@ import pytest
 from support.listings import NOW, ON_HOSTS, SHOWN, TROUBLED, member
 
 from quaestor_actors.actors.messages.view import AgentView
-from quaestor_actors.core.diagnosis.remedies import remedy
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.operations.views.events import why_text
-from quaestor_actors.operations.views.folding import repeated_end
-from quaestor_actors.operations.views.next_step import advice, why
-from quaestor_actors.operations.views.status import lately_line, troubles
-from quaestor_actors.operations.views.text import clock_time, width_of
-from quaestor_actors.operations.views.troubles import trouble_lines, troubles_of, wrapped
+from quaestor_actors.operations.views.events import format_event_reason
+from quaestor_actors.operations.views.folding import count_repeated_tail_lines
+from quaestor_actors.operations.views.next_step import describe_state_reason, list_advice
+from quaestor_actors.operations.views.problems import find_member_problems, format_problem_lines, wrap_text
+from quaestor_actors.operations.views.status import format_recent_failures, list_problems
+from quaestor_actors.operations.views.text import format_clock_time, measure_width
 
 WORKER = AgentView(agent="Worker", phase="running", reason="", waits_for=())
-AT, SINCE = clock_time(NOW - 9), clock_time(NOW - 60)
+AT, SINCE = format_clock_time(NOW - 9), format_clock_time(NOW - 60)
 
 
 def failed(number: int, state: str = "backing_off", **changes: Any) -> Any:
@@ -34,7 +34,7 @@ def failed(number: int, state: str = "backing_off", **changes: Any) -> Any:
 
 
 def shown(*members: Any, agent: AgentView = WORKER, width: int | None = 80) -> list[str]:
-    return list(trouble_lines(troubles_of(members, [agent]), width))
+    return list(format_problem_lines(find_member_problems(members, [agent]), width))
 
 
 def test__member_that_fails__has_a_block_with_the_next_command() -> None:
@@ -63,8 +63,8 @@ def test__member_that_fails__has_a_block_with_the_next_command() -> None:
     ],
 )
 def test__each_state__says_what_and_since_when(state: str, fields: dict[str, Any], what: str) -> None:
-    (trouble,) = troubles_of([failed(1, state, **fields)], [WORKER])
-    assert trouble.what == what
+    (trouble,) = find_member_problems([failed(1, state, **fields)], [WORKER])
+    assert trouble.symptom == what
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test__each_state__says_what_and_since_when(state: str, fields: dict[str, Any
     ],
 )
 def test__member_that_is_well_or_ended_on_purpose__is_no_trouble(state: str, fields: dict[str, Any]) -> None:
-    assert troubles_of([failed(1, state, **fields)], [WORKER]) == []
+    assert find_member_problems([failed(1, state, **fields)], [WORKER]) == []
 
 
 def test__missing_folder__keeps_a_member_from_its_start() -> None:
@@ -94,7 +94,7 @@ def test__missing_folder__keeps_a_member_from_its_start() -> None:
         ),
         "  more        quaestor explain Worker/1",
     ]
-    assert troubles_of([member(1, "pending", reason="it is not its turn")], [lacking]) == []
+    assert find_member_problems([member(1, "pending", reason="it is not its turn")], [lacking]) == []
 
 
 def test__member_that_is_given_up__has_the_command_that_starts_it() -> None:
@@ -102,18 +102,20 @@ def test__member_that_is_given_up__has_the_command_that_starts_it() -> None:
     assert "  then        quaestor start Worker/1 Worker/2" in lines
     assert f"Worker/3 failed 3 times since {SINCE}" in lines
     many = [failed(number, "failed") for number in range(1, 9)]
-    assert "  then        quaestor start Worker@a1" in trouble_lines(troubles_of(many, [WORKER], host="a1"), 80)
+    assert "  then        quaestor start Worker@a1" in format_problem_lines(
+        find_member_problems(many, [WORKER], host="a1"), 80
+    )
 
 
 def test__long_list__names_the_marked_members_again() -> None:
-    assert lately_line(TROUBLED) == "failed lately (!): Worker/1 and Worker/3"
-    assert lately_line(ON_HOSTS) == "failed lately (!): Worker/1@a2 and Worker/3@a2"
-    assert lately_line(SHOWN) == ""
+    assert format_recent_failures(TROUBLED) == "failed lately (!): Worker/1 and Worker/3"
+    assert format_recent_failures(ON_HOSTS) == "failed lately (!): Worker/1@a2 and Worker/3@a2"
+    assert format_recent_failures(SHOWN) == ""
 
 
 def test__many_members_with_one_cause__are_one_trouble() -> None:
     members = [failed(number, last_failure=f"port {5160 + number} is taken by pid 7") for number in range(1, 301)]
-    (trouble,) = troubles_of(members, [WORKER])
+    (trouble,) = find_member_problems(members, [WORKER])
     assert trouble.names == "Worker/1, Worker/2, Worker/3 and 297 more"
 
 
@@ -123,25 +125,25 @@ def test__many_causes__some_are_counted() -> None:
 
 
 def test__several_hosts__members_have_their_host_and_silent_hosts_none() -> None:
-    assert [each.names for each in troubles(ON_HOSTS)] == ["Worker/2@a1", "Worker/2@a2", "Worker/3@a2"]
+    assert [each.names for each in list_problems(ON_HOSTS)] == ["Worker/2@a1", "Worker/2@a2", "Worker/3@a2"]
 
 
 def test__hostile_reason__is_escaped_and_fits() -> None:
     lines = shown(*(each for each in TROUBLED.tree.members if each.member == "Worker/2"), width=40)
-    assert all(line.isprintable() and width_of(line) < 40 for line in lines)
+    assert all(line.isprintable() and measure_width(line) < 40 for line in lines)
 
 
 def test__wrapped__without_a_width_is_one_line() -> None:
-    assert wrapped("one two " * 40, None, first="- ") == ["- " + "one two " * 40]
+    assert wrap_text("one two " * 40, None, first="- ") == ["- " + "one two " * 40]
 
 
 def test__advice__after_a_failure_that_is_over__has_the_remedy_and_the_log() -> None:
     back = member(1, failures=0, failed_at=NOW - 60, last_failure="killed for memory when it had 812 MB; (SIGKILL)")
-    assert advice(back, WORKER, NOW) == [
-        f"it serves again; if it fails once more: {remedy('MemoryError', 'Worker')}",
+    assert list_advice(back, WORKER, NOW) == [
+        f"it serves again; if it fails once more: {suggest_remedy('MemoryError', 'Worker')}",
         "see everything that it has written: quaestor logs Worker/1",
     ]
-    assert advice(back, WORKER, NOW + 3600) == []
+    assert list_advice(back, WORKER, NOW + 3600) == []
 
 
 @pytest.mark.parametrize(
@@ -165,13 +167,13 @@ def test__advice__after_a_failure_that_is_over__has_the_remedy_and_the_log() -> 
     ],
 )
 def test__remedy__fits_the_reason(reason: str, part: str) -> None:
-    assert part in remedy(reason, "Worker")
+    assert part in suggest_remedy(reason, "Worker")
 
 
 @pytest.mark.parametrize("word", ["directory", "folder"])
 def test__remedy__is_the_same_for_the_wording_of_an_earlier_version(word: str) -> None:
     # Event files, state files and hosts of earlier versions say "folder".
-    found = remedy(f"there is no {word} /srv/shop; waiting until this changes", "Worker")
+    found = suggest_remedy(f"there is no {word} /srv/shop; waiting until this changes", "Worker")
     assert found.startswith("create or mount that directory, or correct `workingDirectory` of Worker")
 
 
@@ -187,20 +189,20 @@ def test__remedy__is_the_same_for_the_wording_of_an_earlier_version(word: str) -
     ],
 )
 def test__repeated_output__is_found(lines: str, expected: int) -> None:
-    assert repeated_end(lines.split()) == expected
+    assert count_repeated_tail_lines(lines.split()) == expected
 
 
 def test__order__members_that_serve_again_come_last() -> None:
     back = [failed(number, "serving") for number in (1, 2)]
-    found = troubles_of([*back, failed(3, last_failure="no answer within 5 s")], [WORKER])
+    found = find_member_problems([*back, failed(3, last_failure="no answer within 5 s")], [WORKER])
     assert [each.names for each in found] == ["Worker/3", "Worker/1 and Worker/2"]
-    assert "  what to do" not in "\n".join(trouble_lines(found[1:], 80))
+    assert "  what to do" not in "\n".join(format_problem_lines(found[1:], 80))
 
 
 def test__member_of_a_waiting_agent__names_the_other_agent() -> None:
     waiting = replace(WORKER, waits_for=("Store (serving)",))
-    assert why(member(1, "pending"), waiting) == "waits for Store (serving)"
-    assert advice(member(1, "pending"), waiting, NOW) == ["see why Store is not ready: quaestor explain Store"]
+    assert describe_state_reason(member(1, "pending"), waiting) == "waits for Store (serving)"
+    assert list_advice(member(1, "pending"), waiting, NOW) == ["see why Store is not ready: quaestor explain Store"]
 
 
 @pytest.mark.parametrize(
@@ -214,4 +216,4 @@ def test__member_of_a_waiting_agent__names_the_other_agent() -> None:
 )
 def test__event_of_a_restart__begins_with_it(after: str, reason: str, expected: str) -> None:
     event = Event(at=NOW, kind=EventKind.MEMBER, subject="Worker/1", before=None, after=after, reason=reason)
-    assert why_text(event).startswith(expected)
+    assert format_event_reason(event).startswith(expected)

@@ -9,35 +9,35 @@ import pytest
 
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.owner_record import Owner
-from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.registry import (
     ChangeKind,
-    Contents,
     EntryChange,
-    LeaseLeft,
+    RegistryContents,
     RegistryEntry,
-    change_json,
-    change_text,
-    contents_listing,
-    differences,
-    in_order,
-    of_view,
-    strangers_text,
+    RemainingLease,
+    build_registry_listing,
+    convert_registration_view,
+    describe_foreign_keys,
+    diff_entries,
+    format_change,
+    format_change_as_json,
+    sort_entries,
 )
-from quaestor_actors.operations.views.text import printable
+from quaestor_actors.operations.views.text import escape_unprintable
 
 
-def contents_text(contents: Contents) -> str:
-    return rendered(contents_listing(contents, {}), Form.TABLE)
+def contents_text(contents: RegistryContents) -> str:
+    return render_listing(build_registry_listing(contents, {}), OutputFormat.TABLE)
 
 
-def contents_json(contents: Contents) -> str:
-    return rendered(contents_listing(contents, {}), Form.JSON)
+def contents_json(contents: RegistryContents) -> str:
+    return render_listing(build_registry_listing(contents, {}), OutputFormat.JSON)
 
 
 AT = datetime(2026, 11, 21, 11, 15, 3, tzinfo=UTC)
-HELLO = Owner(cluster="hello", host="a1", pid=4121)
+HELLO = LeaseOwner(cluster="hello", host="a1", pid=4121)
 
 
 def entry(host: str, port: int = 5161, *, owner: str = "unknown", **location: object) -> RegistryEntry:
@@ -49,12 +49,12 @@ KEPT = RegistryEntry(
     location=Location(service_name="Worker", host_name="10.0.0.8", port=5161),
     owner="hello on a1",
     record=HELLO,
-    lease=LeaseLeft(lease=0x7B, left_s=7.31, ttl_s=10.0),
+    lease=RemainingLease(lease=0x7B, left_s=7.31, ttl_s=10.0),
 )
 
 
-def contents(*entries: RegistryEntry, has_leases: bool = True) -> Contents:
-    return Contents(source="etcd at 10.0.0.7:2379", entries=entries, has_leases=has_leases)
+def contents(*entries: RegistryEntry, has_leases: bool = True) -> RegistryContents:
+    return RegistryContents(source="etcd at 10.0.0.7:2379", entries=entries, has_leases=has_leases)
 
 
 def test__table__shows_owner_and_lease() -> None:
@@ -81,10 +81,12 @@ def test__table__of_a_running_cluster__shows_known_leases() -> None:
     other = RegistrationView(
         scope="", service="Worker", host="b", port=1, use_tls=False, owner="other on b1", lease_left_s=4.0
     )
-    assert contents_text(contents(of_view(view), has_leases=False)) == (
+    assert contents_text(contents(convert_registration_view(view), has_leases=False)) == (
         "SERVICE  ADDRESS  OWNER\nWorker   a:1      Worker of hello"
     )
-    assert contents_text(contents(of_view(view), of_view(other), has_leases=False)) == (
+    assert contents_text(
+        contents(convert_registration_view(view), convert_registration_view(other), has_leases=False)
+    ) == (
         "SERVICE  ADDRESS  OWNER            LEASE\n"
         "Worker   a:1      Worker of hello  -\n"
         "Worker   b:1      other on b1      4s left"
@@ -93,7 +95,7 @@ def test__table__of_a_running_cluster__shows_known_leases() -> None:
 
 def test__order__service_host_and_port_as_a_number() -> None:
     first = entry("a", 9, service_name="Api")
-    assert in_order([entry("b", 1), entry("a", 10), entry("a", 9), first]) == (
+    assert sort_entries([entry("b", 1), entry("a", 10), entry("a", 9), first]) == (
         first,
         entry("a", 9),
         entry("a", 10),
@@ -130,19 +132,19 @@ def test__json__has_a_version_and_stable_fields() -> None:
     ],
 )
 def test__strangers__are_counted(keys: tuple[str, ...], text: str) -> None:
-    assert strangers_text(keys) == text
+    assert describe_foreign_keys(keys) == text
 
 
 def test__hostile_keys__are_escaped() -> None:
     hostile = entry("a\nb", service_name="\x1b[2JWorker", scope="\x9b1m", owner="me\x07")
     for text in (
         contents_text(contents(hostile)),
-        change_text(EntryChange(kind=ChangeKind.ADDED, entry=hostile), AT),
-        strangers_text(("services/\x1b]0;x\x07",)),
+        format_change(EntryChange(kind=ChangeKind.ADDED, entry=hostile), AT),
+        describe_foreign_keys(("services/\x1b]0;x\x07",)),
     ):
         assert all(line.isprintable() for line in text.splitlines())
     assert len(contents_text(contents(hostile)).splitlines()) == 2
-    assert printable("Wörker\x1b") == "Wörker\\x1b"
+    assert escape_unprintable("Wörker\x1b") == "Wörker\\x1b"
 
 
 @pytest.mark.parametrize(
@@ -154,16 +156,16 @@ def test__hostile_keys__are_escaped() -> None:
     ],
 )
 def test__change__is_one_line(kind: ChangeKind, text: str) -> None:
-    assert change_text(EntryChange(kind=kind, entry=KEPT), AT) == text
+    assert format_change(EntryChange(kind=kind, entry=KEPT), AT) == text
 
 
 def test__change__names_scope_and_tls() -> None:
     change = EntryChange(kind=ChangeKind.ADDED, entry=entry("a", scope="blue", use_tls=True, owner="x"))
-    assert change_text(change, AT) == "11:15:03 + Worker at a:5161 (TLS, scope blue) by x"
+    assert format_change(change, AT) == "11:15:03 + Worker at a:5161 (TLS, scope blue) by x"
 
 
 def test__change__as_a_line_of_json() -> None:
-    line = change_json(EntryChange(kind=ChangeKind.REMOVED, entry=KEPT), AT)
+    line = format_change_as_json(EntryChange(kind=ChangeKind.REMOVED, entry=KEPT), AT)
     assert "\n" not in line
     document = json.loads(line)
     assert document["schemaVersion"] == 1
@@ -177,9 +179,9 @@ def test__differences__removed_entries_come_first() -> None:
     taken_over = entry("c", owner="y")
     before = {each.key: each for each in (kept, taken, gone)}
     after = {each.key: each for each in (new, taken_over, kept)}
-    assert differences(before, after) == [
+    assert diff_entries(before, after) == [
         EntryChange(kind=ChangeKind.REMOVED, entry=gone),
         EntryChange(kind=ChangeKind.CHANGED, entry=taken_over),
         EntryChange(kind=ChangeKind.ADDED, entry=new),
     ]
-    assert differences(after, after) == []
+    assert diff_entries(after, after) == []

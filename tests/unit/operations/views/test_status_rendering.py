@@ -10,18 +10,18 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED
 
 from quaestor_actors.actors.messages.view import AgentView, RegistryView, TreeView
-from quaestor_actors.operations.views.listing import Form, rendered
-from quaestor_actors.operations.views.status import ClusterStatus, agent_lines, status_listing
-from quaestor_actors.operations.views.text import age
-from quaestor_actors.operations.views.tree import tree_listing
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
+from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, list_agent_warnings
+from quaestor_actors.operations.views.text import format_duration
+from quaestor_actors.operations.views.tree import build_tree_listing
 
 
 def status_text(shown: ClusterStatus) -> str:
-    return rendered(status_listing(shown), Form.TABLE)
+    return render_listing(build_status_listing(shown), OutputFormat.TABLE)
 
 
 def status_document(shown: ClusterStatus) -> dict[str, Any]:
-    document: dict[str, Any] = json.loads(rendered(status_listing(shown), Form.JSON))
+    document: dict[str, Any] = json.loads(render_listing(build_status_listing(shown), OutputFormat.JSON))
     return document
 
 
@@ -29,7 +29,7 @@ def status_document(shown: ClusterStatus) -> dict[str, Any]:
     ("seconds", "text"), [(-1, "0s"), (9, "9s"), (192, "3m12s"), (11520, "3h12m"), (187200, "2d4h"), (61, "1m01s")]
 )
 def test__age__is_short(seconds: float, text: str) -> None:
-    assert age(seconds) == text
+    assert format_duration(seconds) == text
 
 
 def test__status__as_text() -> None:
@@ -123,17 +123,17 @@ def test__status__counts_every_state_in_the_summary() -> None:
 
 
 def test__status__marks_members_only_in_a_terminal() -> None:
-    listing = status_listing(TROUBLED)
-    assert "\nWorker/1  serving !    25m20s  " in rendered(listing, Form.TABLE, width=80)
-    assert "\nWorker/1  serving      25m20s  4121  " in rendered(listing, Form.TABLE)
+    listing = build_status_listing(TROUBLED)
+    assert "\nWorker/1  serving !    25m20s  " in render_listing(listing, OutputFormat.TABLE, width=80)
+    assert "\nWorker/1  serving      25m20s  4121  " in render_listing(listing, OutputFormat.TABLE)
 
 
 def test__tree__shows_a_killed_launcher() -> None:
-    assert rendered(tree_listing(TROUBLED), Form.TABLE).startswith("launcher  was killed\n└─ root")
+    assert render_listing(build_tree_listing(TROUBLED), OutputFormat.TABLE).startswith("launcher  was killed\n└─ root")
 
 
 def test__tree__as_text() -> None:
-    assert rendered(tree_listing(SHOWN), Form.TABLE) == (
+    assert render_listing(build_tree_listing(SHOWN), OutputFormat.TABLE) == (
         "launcher  pid 99\n"
         "└─ root  running 1h01m, pid 100\n"
         "   ├─ registry  running 1h01m, pid 100\n"
@@ -196,4 +196,4 @@ def test__json__has_a_version_and_stable_fields() -> None:
 
 def test__status__members_to_replace__have_a_line() -> None:
     agent = AgentView(agent="Worker", phase="running", reason="", waits_for=(), to_replace=("Worker/2", "Worker/3"))
-    assert agent_lines([agent]) == ["agent Worker: still to be replaced: Worker/2, Worker/3"]
+    assert list_agent_warnings([agent]) == ["agent Worker: still to be replaced: Worker/2, Worker/3"]

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from support.listings import LOADS, MEASURED, NOW, ON_HOSTS, TROUBLED, load_view, member
 
-from quaestor_actors.adapters.members.session_usage import Usage
+from quaestor_actors.adapters.members.session_usage import SessionUsage
 from quaestor_actors.core.member.state import MemberState
-from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
-from quaestor_actors.operations.views.top import MachineLoad, Measured, SortBy, top_listing
+from quaestor_actors.operations.views.top import MachineLoad, SortBy, TopMeasurements, build_top_listing
 
 MEGABYTE = 1 << 20
 
@@ -24,14 +24,14 @@ def in_order(order: SortBy) -> list[str]:
     """Return four serving members; the last one uses most processor time, and so on."""
     four = shown(*(member(number) for number in (1, 2, 3, 4)))
     usages = {
-        4121: Usage(cpu_percent=1.0, memory_bytes=4 * MEGABYTE),
-        4122: Usage(cpu_percent=2.0, memory_bytes=9 * MEGABYTE),
-        4123: Usage(cpu_percent=None, memory_bytes=MEGABYTE),
-        4124: Usage(cpu_percent=30.0, memory_bytes=2 * MEGABYTE),
+        4121: SessionUsage(cpu_percent=1.0, memory_bytes=4 * MEGABYTE),
+        4122: SessionUsage(cpu_percent=2.0, memory_bytes=9 * MEGABYTE),
+        4123: SessionUsage(cpu_percent=None, memory_bytes=MEGABYTE),
+        4124: SessionUsage(cpu_percent=30.0, memory_bytes=2 * MEGABYTE),
     }
     four = replace(four, loads={"": (load_view(5163, 0.5), load_view(5162, 0.25))})
     measured = replace(MEASURED, usages=usages)
-    return [row.member.member for row in top_listing(four, measured, order).rows]
+    return [row.member.member for row in build_top_listing(four, measured, order).rows]
 
 
 def test__orders() -> None:
@@ -46,27 +46,29 @@ def test__orders() -> None:
 def test__members_with_a_problem__come_before_busy_ones() -> None:
     states = ("serving", "stopped", "drained", "starting", "backing_off", "failed")
     found = shown(*(member(number, state) for number, state in enumerate(states, start=1)))
-    usages = {4121: Usage(cpu_percent=100.0, memory_bytes=0)}
-    rows = top_listing(found, replace(MEASURED, usages=usages)).rows
+    usages = {4121: SessionUsage(cpu_percent=100.0, memory_bytes=0)}
+    rows = build_top_listing(found, replace(MEASURED, usages=usages)).rows
     assert [row.state for row in rows] == list(reversed(states))
 
 
 @pytest.mark.parametrize("state", list(MemberState))
 def test__every_state__has_its_place(state: MemberState) -> None:
-    rows = top_listing(shown(member(1), member(2, state.value), member(3, "failed")), MEASURED).rows
+    rows = build_top_listing(shown(member(1), member(2, state.value), member(3, "failed")), MEASURED).rows
     assert rows[0].state == "failed"
     assert rows[-1].state == "serving"
 
 
 def test__usage__only_for_members_of_this_host() -> None:
     # Every host has a member with this pid and this address.
-    measured = Measured(
-        usages={4130: Usage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
+    measured = TopMeasurements(
+        usages={4130: SessionUsage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
         machine=MachineLoad(load_average=0.0, processors=1, memory_percent=None),
     )
     here = replace(ON_HOSTS.hosts[0], name="a2", state="here")
     there = replace(ON_HOSTS.hosts[0], name="a1")
-    rows = top_listing(replace(ON_HOSTS, hosts=(there, here), loads={"a1": (load_view(5170, 0.5),)}), measured).rows
+    rows = build_top_listing(
+        replace(ON_HOSTS, hosts=(there, here), loads={"a1": (load_view(5170, 0.5),)}), measured
+    ).rows
     of_both = {row.host: (row.cpu_percent, row.memory_bytes, row.load) for row in rows if row.state == "serving"}
     assert of_both == {"a1": (None, None, 0.5), "a2": (5.0, MEGABYTE, None)}
 
@@ -74,7 +76,7 @@ def test__usage__only_for_members_of_this_host() -> None:
 def test__server_with_several_services__has_the_load_of_the_busiest() -> None:
     (row,) = [
         row
-        for row in top_listing(replace(TROUBLED, loads={"": LOADS}), MEASURED).rows
+        for row in build_top_listing(replace(TROUBLED, loads={"": LOADS}), MEASURED).rows
         if row.member.member == "Worker/1"
     ]
     assert row.load == 0.75
@@ -84,6 +86,6 @@ def test__server_with_several_services__has_the_load_of_the_busiest() -> None:
     ("count", "text"), [(0, "0"), (1023, "1023"), (1024, "1.0K"), (40_960_000, "39M"), (3_000_000_000, "2.8G")]
 )
 def test__memory__is_short(count: int, text: str) -> None:
-    measured = replace(MEASURED, usages={4121: Usage(cpu_percent=0.0, memory_bytes=count)})
-    last = rendered(top_listing(shown(member(1, since=NOW)), measured), Form.WIDE).splitlines()[-1]
+    measured = replace(MEASURED, usages={4121: SessionUsage(cpu_percent=0.0, memory_bytes=count)})
+    last = render_listing(build_top_listing(shown(member(1, since=NOW)), measured), OutputFormat.WIDE).splitlines()[-1]
     assert last.split()[5] == text

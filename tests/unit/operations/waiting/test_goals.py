@@ -8,20 +8,20 @@ import pytest
 from support.listings import LIMITED, NOW, SHOWN, host, member
 
 from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
-from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.operations.waiting.goals import (
     Goal,
     GoalProgress,
     GoalState,
     WantedState,
-    blocker_line,
-    blockers,
-    check,
-    count_line,
-    goals_for,
-    goals_of_plan,
-    report,
+    build_goals,
+    build_plan_goals,
+    check_goals,
+    find_blockers,
+    format_blocker_line,
+    format_reached_count,
+    format_unreached_goals,
 )
 
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())
@@ -41,8 +41,8 @@ def progress(
     outcome: WantedState, before: MemberView | None, now: MemberView | None, agent: AgentView = AGENT
 ) -> GoalProgress:
     name = (before or now or member(1)).member
-    goals = goals_for(tree(*([before] if before else [])), [name], outcome)
-    return check(here(tree(*([now] if now else []), agent=agent)), goals)[0].progress
+    goals = build_goals(tree(*([before] if before else [])), [name], outcome)
+    return check_goals(here(tree(*([now] if now else []), agent=agent)), goals)[0].progress
 
 
 UP = member(1)
@@ -104,7 +104,7 @@ def test__replaced__not_while_the_agent_still_lists_it_for_replacement() -> None
 
 def test__rolling_restart_of_a_member_that_has_moved_away__fails_instead_of_waiting_for_ever() -> None:
     def outcome(now: TreeView, before: TreeView) -> GoalState:
-        return check(here(now), goals_for(before, ["Worker/1"], WantedState.RESTARTED, is_rolling=True))[0]
+        return check_goals(here(now), build_goals(before, ["Worker/1"], WantedState.RESTARTED, is_rolling=True))[0]
 
     found = outcome(tree(), tree(UP))
     assert (found.progress, found.state, "moved to another host" in found.reason) == (FAILED, "gone", True)
@@ -116,50 +116,50 @@ def test__rolling_restart_of_a_member_that_has_moved_away__fails_instead_of_wait
 def test__rolling_restart_that_is_aborted__fails_for_members_that_were_not_replaced_yet() -> None:
     def goals(before: int, *, is_rolling: bool = True) -> tuple[Goal, ...]:
         there = tree(member(1), member(2), agent=replace(AGENT, rolling_restarts=before))
-        return goals_for(there, ["Worker/1", "Worker/2"], WantedState.RESTARTED, is_rolling=is_rolling)
+        return build_goals(there, ["Worker/1", "Worker/2"], WantedState.RESTARTED, is_rolling=is_rolling)
 
     agent = replace(AGENT, aborted="Worker/1 did not serve", rolling_restarts=3)
     aborted = tree(member(1, incarnation=2), member(2), agent=agent)
-    assert [each.progress for each in check(here(aborted), goals(2))] == [REACHED, FAILED]
+    assert [each.progress for each in check_goals(here(aborted), goals(2))] == [REACHED, FAILED]
     # An earlier restart, or that of another operator, is not about these goals.
-    assert [each.progress for each in check(here(aborted), goals(3))] == [REACHED, OPEN]
-    assert [each.progress for each in check(here(aborted), goals(2, is_rolling=False))] == [REACHED, OPEN]
+    assert [each.progress for each in check_goals(here(aborted), goals(3))] == [REACHED, OPEN]
+    assert [each.progress for each in check_goals(here(aborted), goals(2, is_rolling=False))] == [REACHED, OPEN]
 
 
 def found(*members: MemberView) -> tuple[TreeView, list[GoalState]]:
-    goals = goals_for(
+    goals = build_goals(
         tree(member(1), member(2), member(3)), ["Worker/1", "Worker/2", "Worker/3"], WantedState.RESTARTED
     )
     now = tree(*members)
-    return now, check(here(now), goals)
+    return now, check_goals(here(now), goals)
 
 
 def test__blockers__members_that_are_away_come_before_members_that_still_serve() -> None:
     now, of_all = found(member(1, incarnation=2), member(2), member(3, "stopping", deadline=NOW + 8), member(4))
-    told = blockers(here(now), of_all, NOW)
+    told = find_blockers(here(now), of_all, NOW)
     assert [each.name for each in told] == ["Worker/3", "Worker/2"]
     assert told[0].next_step == "killed in 8.0s if it has not ended before"
-    assert blocker_line(told) == "waiting for Worker/3 and 1 more: stopping: cluster start"
-    assert count_line(of_all) == "1/3"
-    assert count_line(of_all[:1]) == ""
+    assert format_blocker_line(told) == "waiting for Worker/3 and 1 more: stopping: cluster start"
+    assert format_reached_count(of_all) == "1/3"
+    assert format_reached_count(of_all[:1]) == ""
 
 
 def test__blockers__another_member_that_is_away_holds_back_the_rest() -> None:
     now, of_all = found(member(1), member(2), member(3), member(4, "backing_off", deadline=NOW + 4))
-    assert next(each.name for each in blockers(here(now), of_all, NOW)) == "Worker/4"
+    assert next(each.name for each in find_blockers(here(now), of_all, NOW)) == "Worker/4"
 
 
 def test__blockers__a_member_that_is_not_there_yet() -> None:
     now, of_all = found(member(1, incarnation=2), member(2, incarnation=2))
     assert (
-        blocker_line(blockers(here(now), of_all, NOW))
+        format_blocker_line(find_blockers(here(now), of_all, NOW))
         == "waiting for Worker/3: not there: its agent has not reported it yet"
     )
 
 
 def test__report__names_goals_that_are_not_reached() -> None:
     _, of_all = found(member(1, incarnation=2), member(2, "stopped", reason="stopped\x1bby hand"))
-    assert report(of_all, "headline").splitlines() == [
+    assert format_unreached_goals(of_all, "headline").splitlines() == [
         "headline",
         "  Worker/2: stopped: stopped\\x1bby hand",
         "  Worker/3: not there",
@@ -175,7 +175,7 @@ BEFORE = incarnations(1, 1)
 GOALS: tuple[Goal, ...] = tuple(
     goal
     for name in ("a1", "a2")
-    for goal in goals_for(BEFORE, ["Worker/1", "Worker/2"], WantedState.RESTARTED, host=name)
+    for goal in build_goals(BEFORE, ["Worker/1", "Worker/2"], WantedState.RESTARTED, host=name)
 )
 
 
@@ -185,14 +185,14 @@ def test__same_member_of_two_hosts__is_two_goals() -> None:
         host("a2", "joined", tree=incarnations(1, 2)),
         host("a3", "joined"),
     )
-    found = check(hosts, GOALS)
+    found = check_goals(hosts, GOALS)
     assert [(each.goal.name, each.progress) for each in found] == [
         ("Worker/1@a1", REACHED),
         ("Worker/2@a1", OPEN),
         ("Worker/1@a2", OPEN),
         ("Worker/2@a2", REACHED),
     ]
-    assert [each.name for each in blockers(hosts, found, NOW)] == ["Worker/2@a1", "Worker/1@a2"]
+    assert [each.name for each in find_blockers(hosts, found, NOW)] == ["Worker/2@a1", "Worker/1@a2"]
 
 
 @pytest.mark.parametrize(
@@ -209,12 +209,14 @@ def test__host_that_does_not_answer__is_waited_for_whatever_its_last_answer_was(
         host("a1", "here", tree=incarnations(2, 1)),
         host("a2", state, tree=incarnations(2, 2), is_current=False, reason=reason),
     )
-    found = check(hosts, GOALS)
+    found = check_goals(hosts, GOALS)
     assert [each.progress for each in found] == [REACHED, OPEN, OPEN, OPEN]
-    assert report(found, "not done:").splitlines()[2:] == [f"  Worker/{number}@a2: unknown: {why}" for number in (1, 2)]
-    told = blockers(hosts, found, NOW)
+    assert format_unreached_goals(found, "not done:").splitlines()[2:] == [
+        f"  Worker/{number}@a2: unknown: {why}" for number in (1, 2)
+    ]
+    told = find_blockers(hosts, found, NOW)
     assert [each.name for each in told] == ["host a2", "Worker/2@a1"]
-    assert blocker_line(told) == f"waiting for host a2 and 1 more: {state}: {reason}"
+    assert format_blocker_line(told) == f"waiting for host a2 and 1 more: {state}: {reason}"
 
 
 def test__next_step__names_the_host() -> None:
@@ -222,8 +224,8 @@ def test__next_step__names_the_host() -> None:
         BEFORE, members=(member(1, "drained", drained="drained by hand", awaits_idle=True),), agents=(LIMITED,)
     )
     hosts = (host("a1", "here", tree=busy),)
-    goals = goals_for(busy, ["Worker/1"], WantedState.SERVING, host="a1")
-    (told,) = blockers(hosts, check(hosts, goals), NOW)
+    goals = build_goals(busy, ["Worker/1"], WantedState.SERVING, host="a1")
+    (told,) = find_blockers(hosts, check_goals(hosts, goals), NOW)
     assert (told.name, told.next_step.rpartition(": ")[2]) == ("Worker/1@a1", "quaestor start Worker/1@a1")
 
 
@@ -232,9 +234,9 @@ NEW = ClusterSpec(name="demo", agents=(AgentSpec(agent_type="New", executable="/
 
 
 def planned(*actions: tuple[str, str], to_replace: tuple[str, ...] = ()) -> dict[str, WantedState]:
-    plan = Plan(actions=tuple(Action(verb=verb, subject=subject, detail="") for verb, subject in actions))
+    plan = ChangePlan(actions=tuple(PlanAction(verb=verb, subject=subject, detail="") for verb, subject in actions))
     before = replace(PLANNED_TREE, agents=(replace(AGENT, to_replace=to_replace),))
-    return {goal.member: goal.outcome for goal in goals_of_plan(plan, NEW, before)}
+    return {goal.member: goal.outcome for goal in build_plan_goals(plan, NEW, before)}
 
 
 def test__plan__members__start_stop_and_are_replaced() -> None:
@@ -252,8 +254,8 @@ def test__plan__stopped_by_hand__is_not_waited_for() -> None:
 
 
 def test__plan__job_that_is_done__is_waited_for_when_it_has_changed() -> None:
-    plan = Plan(actions=(Action(verb="replace", subject="Worker/1", detail=""),))
-    assert [goal.outcome for goal in goals_of_plan(plan, NEW, tree(member(1, "stopped", completed=True)))] == [
+    plan = ChangePlan(actions=(PlanAction(verb="replace", subject="Worker/1", detail=""),))
+    assert [goal.outcome for goal in build_plan_goals(plan, NEW, tree(member(1, "stopped", completed=True)))] == [
         WantedState.RESTARTED
     ]
 
@@ -267,6 +269,6 @@ def test__plan__members_of_an_earlier_plan__have_goals_too() -> None:
 
 
 def test__plan__goals_have_the_state_before() -> None:
-    plan = Plan(actions=(Action(verb="replace", subject="Worker/1", detail=""),))
-    (goal,) = goals_of_plan(plan, NEW, PLANNED_TREE)
-    assert (goal.state, goal.incarnation) == ("serving", 1)
+    plan = ChangePlan(actions=(PlanAction(verb="replace", subject="Worker/1", detail=""),))
+    (goal,) = build_plan_goals(plan, NEW, PLANNED_TREE)
+    assert (goal.state_before, goal.incarnation) == ("serving", 1)

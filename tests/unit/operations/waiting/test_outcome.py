@@ -12,18 +12,20 @@ from support.listings import NOW, SHOWN, host, member
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, JobView, MemberView
 from quaestor_actors.core.changes.verdict import Canary
 from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, WantedState
-from quaestor_actors.operations.waiting.outcome import Change, WantedConfiguration, outcome_of
+from quaestor_actors.operations.waiting.outcome import RequestedChange, WantedConfiguration, judge_change
 
 REACHED, OPEN, FAILED = GoalProgress.REACHED, GoalProgress.OPEN, GoalProgress.FAILED
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())
-STOP = Change(title="stop Worker", goals=(Goal(member="Worker/1", outcome=WantedState.STOPPED, state="serving"),))
+STOP = RequestedChange(
+    title="stop Worker", goals=(Goal(member="Worker/1", outcome=WantedState.STOPPED, state_before="serving"),)
+)
 ONE = Canary(count=1)
 VIEW = ConfigurationView(number=8, result="good", reason="", at=NOW, by="ann", how="apply", former=7)
-REPLACE = Goal(member="Worker/1", outcome=WantedState.RESTARTED, state="serving", incarnation=1)
+REPLACE = Goal(member="Worker/1", outcome=WantedState.RESTARTED, state_before="serving", incarnation=1)
 
 
-def applying(*goals: Goal, **wanted: Any) -> Change:
-    return Change(title="apply", goals=goals, configuration=WantedConfiguration(number=8, **wanted))
+def applying(*goals: Goal, **wanted: Any) -> RequestedChange:
+    return RequestedChange(title="apply", goals=goals, configuration=WantedConfiguration(number=8, **wanted))
 
 
 def hosts(
@@ -45,7 +47,7 @@ APPLY = applying()
         (STOP, hosts(member(1, "stopped")), REACHED, ""),
         (STOP, {}, OPEN, ""),
         (
-            replace(STOP, fault="not every host has obeyed"),
+            replace(STOP, error="not every host has obeyed"),
             hosts(member(1, "stopped")),
             FAILED,
             "stop Worker has failed: not every host has obeyed",
@@ -58,23 +60,23 @@ APPLY = applying()
         (APPLY, hosts(number=7), FAILED, "apply has failed: configuration 7 has replaced 8 meanwhile (apply by ann)"),
         (applying(needs_verdict=False), hosts(result="on_trial"), REACHED, ""),
         (applying(needs_verdict=False), hosts(result="rolled_back"), REACHED, ""),
-        (applying(starts=frozenset({"Worker"})), hosts(agent=replace(AGENT, phase="waiting")), OPEN, ""),
+        (applying(new_agents=frozenset({"Worker"})), hosts(agent=replace(AGENT, phase="waiting")), OPEN, ""),
     ],
 )
 def test__change__has_come_true_or_not(
-    change: Change, found: dict[str, HostView], progress: GoalProgress, fault: str
+    change: RequestedChange, found: dict[str, HostView], progress: GoalProgress, fault: str
 ) -> None:
-    outcome = outcome_of(change, found)
-    assert (outcome.progress, outcome.fault) == (progress, fault)
+    outcome = judge_change(change, found)
+    assert (outcome.progress, outcome.error) == (progress, fault)
 
 
 def test__member_that_has_given_up__is_named_with_its_reason() -> None:
-    goal = Goal(member="Worker/1", outcome=WantedState.RESTARTED, state="serving", incarnation=1)
-    outcome = outcome_of(
-        Change(title="restart Worker", goals=(goal,)),
+    goal = Goal(member="Worker/1", outcome=WantedState.RESTARTED, state_before="serving", incarnation=1)
+    outcome = judge_change(
+        RequestedChange(title="restart Worker", goals=(goal,)),
         hosts(member(1, "failed", incarnation=2, reason="no such program")),
     )
-    assert outcome.fault == "restart Worker has failed:\n  Worker/1: failed: no such program"
+    assert outcome.error == "restart Worker has failed:\n  Worker/1: failed: no such program"
 
 
 @pytest.mark.parametrize(
@@ -97,14 +99,14 @@ def test__member_that_has_given_up__is_named_with_its_reason() -> None:
 def test__good_configuration__also_needs_the_members_that_it_does_not_touch(
     found: MemberView, progress: GoalProgress
 ) -> None:
-    outcome = outcome_of(APPLY, hosts(found))
+    outcome = judge_change(APPLY, hosts(found))
     assert outcome.progress is progress
     assert [each.goal.member for each in outcome.states] == ([] if progress is REACHED else ["Worker/1"])
-    assert outcome_of(applying(needs_all_members=False), hosts(found)).progress is not FAILED
+    assert judge_change(applying(needs_all_members=False), hosts(found)).progress is not FAILED
 
 
 def test__member_that_was_given_up__ends_the_wait_for_those_that_need_it() -> None:
-    assert outcome_of(APPLY, hosts(member(1, "failed"), member(2, "pending"))).progress is FAILED
+    assert judge_change(APPLY, hosts(member(1, "failed"), member(2, "pending"))).progress is FAILED
 
 
 @pytest.mark.parametrize(
@@ -122,7 +124,7 @@ def test__member_without_a_new_process__is_right_after_the_verdict(
     found: dict[str, HostView], progress: GoalProgress
 ) -> None:
     """A rollback in the middle of an apply finds members that have not changed yet. Others are stopped or removed."""
-    assert outcome_of(applying(REPLACE), found).progress is progress
+    assert judge_change(applying(REPLACE), found).progress is progress
 
 
 @pytest.mark.parametrize(
@@ -135,7 +137,7 @@ def test__member_without_a_new_process__is_right_after_the_verdict(
     ],
 )
 def test__good_configuration__is_done_only_after_its_commit(found: dict[str, HostView]) -> None:
-    assert outcome_of(APPLY, found).progress is OPEN
+    assert judge_change(APPLY, found).progress is OPEN
 
 
 @pytest.mark.parametrize(("is_changed", "progress"), [(True, REACHED), (False, OPEN)])
@@ -143,22 +145,22 @@ def test__new_process_during_a_trial__counts_only_with_the_new_configuration(
     *, is_changed: bool, progress: GoalProgress
 ) -> None:
     found = hosts(member(1, incarnation=2, is_changed=is_changed), result="on_trial")
-    assert [each.progress for each in outcome_of(applying(REPLACE), found).states] == [progress]
+    assert [each.progress for each in judge_change(applying(REPLACE), found).states] == [progress]
 
 
 def test__abort__waits_until_the_added_members_have_gone() -> None:
     abort = applying(replace(REPLACE, incarnation=0), needs_verdict=False, needs_all_members=False)
-    assert outcome_of(abort, hosts(member(1), more={"to_remove": ("Worker/1",)}, result="aborted")).progress is OPEN
-    assert outcome_of(abort, hosts(result="aborted")).progress is REACHED
+    assert judge_change(abort, hosts(member(1), more={"to_remove": ("Worker/1",)}, result="aborted")).progress is OPEN
+    assert judge_change(abort, hosts(result="aborted")).progress is REACHED
 
 
 def test__canary__the_members_that_have_it_are_those_of_the_answer() -> None:
     found = hosts(replace(member(1), is_changed=True), member(2), result="canary", canary="1")
-    removal = Goal(member="Worker/2", outcome=WantedState.GONE, state="serving")
-    outcome = outcome_of(applying(removal, canary=ONE), found)
+    removal = Goal(member="Worker/2", outcome=WantedState.GONE, state_before="serving")
+    outcome = judge_change(applying(removal, canary=ONE), found)
     assert [each.goal.member for each in outcome.states] == ["Worker/1"]
     assert outcome.progress is REACHED
-    assert "is a canary, so only some members have it; `quaestor promote`" in outcome_of(APPLY, found).fault
+    assert "is a canary, so only some members have it; `quaestor promote`" in judge_change(APPLY, found).error
 
 
 @pytest.mark.parametrize(
@@ -175,6 +177,6 @@ def test__canary_of_a_trial_under_way__fails_if_more_members_have_it(
 ) -> None:
     limit = "" if result == "good" else str(canary)
     found = hosts(*map(member, (1, 2, 3, 4)), agent=replace(AGENT, changed=changed), result=result, canary=limit)
-    outcome = outcome_of(applying(canary=canary, limits_trial=True), found)
+    outcome = judge_change(applying(canary=canary, is_trial_running=True), found)
     assert outcome.progress is (FAILED if error else REACHED)
-    assert error in outcome.fault
+    assert error in outcome.error

@@ -8,8 +8,8 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED, host, member
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
-from quaestor_actors.operations.waiting.goals import WantedState, blocker_line
-from quaestor_actors.operations.waiting.waiting import look_at, report
+from quaestor_actors.operations.waiting.goals import WantedState, format_blocker_line
+from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout_report
 
 
 def here(shown: TreeView) -> tuple[HostView, ...]:
@@ -18,40 +18,42 @@ def here(shown: TreeView) -> tuple[HostView, ...]:
 
 
 def test__all_members__unless_some_are_named() -> None:
-    whole = look_at(here(TROUBLED.tree), [], WantedState.SERVING, now=NOW)
+    whole = find_wait_blockers(here(TROUBLED.tree), [], WantedState.SERVING, now=NOW)
     assert [one.name for one in whole.blockers] == ["Worker/2", "Worker/3", "Worker/4", "Worker/5", "Report"]
-    assert look_at(here(TROUBLED.tree), ["Worker/1"], WantedState.SERVING, now=NOW).blockers == ()
-    assert [one.name for one in look_at(here(SHOWN.tree), ["Worker"], WantedState.SERVING, now=NOW).blockers] == [
-        "Worker/2"
-    ]
+    assert find_wait_blockers(here(TROUBLED.tree), ["Worker/1"], WantedState.SERVING, now=NOW).blockers == ()
+    assert [
+        one.name for one in find_wait_blockers(here(SHOWN.tree), ["Worker"], WantedState.SERVING, now=NOW).blockers
+    ] == ["Worker/2"]
 
 
 def test__stopped_and_given_up__are_both_an_end() -> None:
-    found = look_at(here(TROUBLED.tree), ["Worker"], WantedState.STOPPED, now=NOW)
+    found = find_wait_blockers(here(TROUBLED.tree), ["Worker"], WantedState.STOPPED, now=NOW)
     assert [one.name for one in found.blockers] == ["Worker/1", "Worker/2", "Worker/3"]
 
 
 def test__job_that_is_done__blocks_neither() -> None:
     tree = replace(SHOWN.tree, members=(member(1), member(2, "stopped", completed=True)))
-    assert look_at(here(tree), ["Worker"], WantedState.SERVING, now=NOW).blockers == ()
-    assert look_at(here(tree), ["Worker/2"], WantedState.STOPPED, now=NOW).blockers == ()
+    assert find_wait_blockers(here(tree), ["Worker"], WantedState.SERVING, now=NOW).blockers == ()
+    assert find_wait_blockers(here(tree), ["Worker/2"], WantedState.STOPPED, now=NOW).blockers == ()
 
 
 def test__unknown__is_a_member_that_is_neither_there_nor_to_come() -> None:
-    found = look_at(here(TROUBLED.tree), ["Worker/9", "Report/1", "Report", "Nobody"], WantedState.SERVING, now=NOW)
-    assert found.unknown == ("Worker/9", "Nobody")
+    found = find_wait_blockers(
+        here(TROUBLED.tree), ["Worker/9", "Report/1", "Report", "Nobody"], WantedState.SERVING, now=NOW
+    )
+    assert found.unknown_selectors == ("Worker/9", "Nobody")
     assert [one.name for one in found.blockers] == ["Report/1", "Report"]
     # As typed, though names are found in any spelling.
-    assert look_at(here(TROUBLED.tree), ["worker/9", "worker", "ALL"], WantedState.SERVING, now=NOW).unknown == (
-        "worker/9",
-    )
+    assert find_wait_blockers(
+        here(TROUBLED.tree), ["worker/9", "worker", "ALL"], WantedState.SERVING, now=NOW
+    ).unknown_selectors == ("worker/9",)
 
 
 def test__texts__name_the_blockers_and_the_reasons() -> None:
     tree = replace(TROUBLED.tree, members=tuple(one for one in TROUBLED.tree.members if one.member != "Worker/2"))
-    found = look_at(here(tree), ["Worker"], WantedState.SERVING, now=NOW).blockers
-    assert blocker_line(found) == "waiting for Worker/3 and 2 more: starting: killed by SIGKILL; restarted"
-    assert report(found, WantedState.SERVING, 2.5).splitlines() == [
+    found = find_wait_blockers(here(tree), ["Worker"], WantedState.SERVING, now=NOW).blockers
+    assert format_blocker_line(found) == "waiting for Worker/3 and 2 more: starting: killed by SIGKILL; restarted"
+    assert format_timeout_report(found, WantedState.SERVING, 2.5).splitlines() == [
         "quaestor: after 2.5 s these do not serve:",
         "  Worker/3: starting: killed by SIGKILL; restarted",
         "  Worker/4: failed: exited with code 1; given up after 25 failed starts in a row",
@@ -83,20 +85,20 @@ HOSTS = (
     ],
 )
 def test__those_that_do_not_serve_or_do_not_answer__block(selectors: list[str], expected: list[str]) -> None:
-    look = look_at(HOSTS, selectors, WantedState.SERVING, now=NOW)
+    look = find_wait_blockers(HOSTS, selectors, WantedState.SERVING, now=NOW)
     assert [each.name for each in look.blockers] == expected
-    assert look.unknown == ()
+    assert look.unknown_selectors == ()
 
 
 @pytest.mark.parametrize("text", ["Worker/9", "Worker/2@a2", "Worker/1@b7", "Worker/2@a3"])
 def test__selector_that_names_no_member__is_unknown(text: str) -> None:
-    assert look_at(HOSTS, [text], WantedState.SERVING, now=NOW).unknown == (text,)
-    assert look_at(HOSTS, ["Worker/1@a1", text], WantedState.SERVING, now=NOW).unknown == (text,)
+    assert find_wait_blockers(HOSTS, [text], WantedState.SERVING, now=NOW).unknown_selectors == (text,)
+    assert find_wait_blockers(HOSTS, ["Worker/1@a1", text], WantedState.SERVING, now=NOW).unknown_selectors == (text,)
 
 
 def test__host_that_was_never_heard__may_have_any_member() -> None:
     hosts = (*HOSTS[:2], host("a3", "awaited", tree=None, tree_at=None, is_current=False, reason="not heard yet"))
-    look = look_at(hosts, ["Worker/9"], WantedState.SERVING, now=NOW)
+    look = find_wait_blockers(hosts, ["Worker/9"], WantedState.SERVING, now=NOW)
     assert [each.name for each in look.blockers] == ["host a3"]
 
 
@@ -104,7 +106,10 @@ def test__agent_that_runs_without_members_here__is_awaited_only_if_a_change_adds
     def blockers(**fields):
         agent = replace(SHOWN.tree.agents[0], agent="Store", phase="running", **fields)
         shown = replace(tree("serving"), agents=(*SHOWN.tree.agents, agent))
-        return [(each.name, each.reason) for each in look_at(here(shown), [], WantedState.SERVING, now=NOW).blockers]
+        return [
+            (each.name, each.reason)
+            for each in find_wait_blockers(here(shown), [], WantedState.SERVING, now=NOW).blockers
+        ]
 
     assert blockers() == []
     assert blockers(affected=1) == [("Store", "a change adds it, and has not started it")]
@@ -118,8 +123,8 @@ def with_cron(*numbers: int, **fields) -> TreeView:
 
 
 def list_blockers(selector: str, *hosts: HostView, outcome: WantedState = WantedState.SERVING) -> list[str]:
-    look = look_at(hosts, selector.split(), outcome, now=NOW)
-    assert look.unknown == ()
+    look = find_wait_blockers(hosts, selector.split(), outcome, now=NOW)
+    assert look.unknown_selectors == ()
     return [each.name for each in look.blockers]
 
 

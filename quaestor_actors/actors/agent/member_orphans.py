@@ -1,0 +1,131 @@
+"""Ends the orphans of an agent's members, the processes that they left behind, once a member is stopped for good.
+
+With `neverRunTwice` the orphans also end before the member's next process starts.
+
+Finding them takes a scan of every process of the machine. After one scan, all agents whose members end within the next
+tenth of a second share the next scan.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from quaestor_actors.actors.carrier import CarriedActor, Carrier
+from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.core.member.state import EndOrphans, strip_successor_suffix
+from quaestor_actors.core.process_id import ProcessId
+
+WAKE_KEY = "remains"
+SCAN_KEY = "look for remains"
+SCAN_INTERVAL_S = 0.1
+KILL_TIMEOUT_S = 3.0
+"""The time from the stop signal to SIGKILL.
+
+It must be shorter than a supervisor's margin beyond its members' deadlines.
+"""
+
+
+class _ScanSchedule:
+    """The earliest time at which an agent of this carrier may scan for orphans again."""
+
+    def __init__(self, _carrier: Carrier) -> None:
+        self.next_at = 0.0
+
+
+class MemberOrphans:
+    """The orphans of one agent: the processes that its members have left behind."""
+
+    def __init__(self, owner: CarriedActor, *, tag: str, on_gone: Callable[[], None]) -> None:
+        """Create the object without any orphans.
+
+        Args:
+            owner: the agent's supervisor, which watches their descriptors.
+            tag: the agent's part of its members' environment tags.
+            on_gone: called after the last orphan has ended.
+        """
+        self._owner = owner
+        self._processes = owner.env.processes
+        self._agent_tag = tag
+        self._on_gone = on_gone
+        self._pending_scans: dict[tuple[str, int | None], bool] = {}
+        """Whether to kill at once, for each member and incarnation whose orphans have not been searched for yet."""
+        self._signalled_orphans: dict[int, WatchedProcess] = {}
+
+    @property
+    def are_gone(self) -> bool:
+        """Whether all orphans have ended, and no search is pending."""
+        return not self._pending_scans and not self._signalled_orphans
+
+    @property
+    def signalled_pids(self) -> list[int]:
+        """The pids of the orphans that have got a signal, and still run."""
+        return [watched.process.pid for watched in self._signalled_orphans.values()]
+
+    def request_cleanup(self, effect: EndOrphans) -> None:
+        """Remember a member that has ended, so that the next scan finds its orphans."""
+        self._pending_scans[strip_successor_suffix(effect.member_id), effect.incarnation] = effect.force
+
+    def signal_orphans(self, stop_signal: signal.Signals) -> None:
+        """Find the orphans of all remembered members, and send them the stop signal.
+
+        If another agent has scanned just now, the supervisor gets `SCAN_KEY` instead, and calls this again.
+        """
+        if not self._pending_scans:
+            return
+        directory = f"{Path(self._agent_tag).parent}/"
+        start = f"{self._agent_tag.removeprefix(directory)} "
+        found = self._owner.compute_once_per_handler(("remains", directory), lambda: self._scan_for_orphans(directory))
+        if found is None:
+            self._owner.wake_at(SCAN_KEY, self._owner.get_shared_part(_ScanSchedule).next_at)
+            return
+        pending_scans, self._pending_scans = self._pending_scans, {}
+        for process, tag in found.items():
+            # FILE MEMBER INCARNATION PORT, where the names of the file and of the member may hold spaces.
+            if not tag.startswith(start):
+                continue
+            member_id, incarnation, _ = tag.removeprefix(start).rsplit(" ", 2)
+            force = pending_scans.get((member_id, None), pending_scans.get((member_id, int(incarnation))))
+            if force is not None:
+                self.end_process(member_id, process, signal.SIGKILL if force else stop_signal)
+
+    def end_process(self, member_id: str, process: ProcessId, number: signal.Signals) -> None:
+        """Signal an orphan if it still runs, and watch for its end."""
+        if (watched := self._processes.watch(process)) is None:
+            return
+        self._owner.log.info("%s left %s running: ending it, too", member_id, process)
+        self._signalled_orphans[watched.pidfd] = watched
+        self._owner.watch(watched.pidfd, partial(self._on_orphan_ended, watched))
+        self._processes.kill(watched, number)
+        self._processes.kill(watched, signal.SIGCONT)
+        self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + KILL_TIMEOUT_S)
+
+    def _scan_for_orphans(self, directory: str) -> dict[ProcessId, str] | None:
+        """Return the orphans of all agents, or None if it is too early for another scan."""
+        now, schedule = self._owner.env.clock(), self._owner.get_shared_part(_ScanSchedule)
+        if now < schedule.next_at:
+            return None
+        schedule.next_at = now + SCAN_INTERVAL_S
+        return self._processes.find_remains(directory)
+
+    def kill_signalled_orphans(self) -> None:
+        """Kill the orphans that have not ended after the stop signal."""
+        for watched in self._signalled_orphans.values():
+            self._processes.kill(watched)
+
+    def release_all(self) -> None:
+        """Stop watching all orphans."""
+        for watched in self._signalled_orphans.values():
+            self._owner.unwatch(watched.pidfd)
+            self._processes.forget(watched)
+        self._signalled_orphans.clear()
+
+    def _on_orphan_ended(self, watched: WatchedProcess) -> None:
+        self._owner.unwatch(watched.pidfd)
+        del self._signalled_orphans[watched.pidfd]
+        self._processes.forget(watched)
+        if not self._signalled_orphans:
+            self._owner.wake_at(WAKE_KEY, None)
+            self._on_gone()

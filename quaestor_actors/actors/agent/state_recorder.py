@@ -1,0 +1,70 @@
+"""Records an agent's state for its next supervisor, its events for operators, and its restarts for metrics."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.adapters.records.counter_file import CounterFile
+from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.core.agent import restart_kind
+from quaestor_actors.core.agent.events import list_group_events
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.metrics.counter_files import build_restarts_file_name
+
+
+class AgentStateRecorder:
+    """Writes the state file, the event ring and the restart counters of one agent."""
+
+    def __init__(self, owner: TreeActor, *, agent: str, state_path: Path, ring: EventRing) -> None:
+        """Store the files; nothing is read or written yet."""
+        self._owner = owner
+        self._agent = agent
+        self._state_file = owner.env.make(StateFile, state_path)
+        self._ring = ring
+        self._restart_counters = CounterFile(state_path.with_name(build_restarts_file_name(agent)))
+        self._last_saved_group = AgentState()
+        self._has_write_failed = False
+        self.is_job = False
+        """Whether the agent is a job. Its events are then about its runs, and none of them is a restart."""
+
+    @property
+    def has_unsaved_changes(self) -> bool:
+        """Whether something could not be written, so that `save` must be called again later."""
+        return self._has_write_failed or not self._restart_counters.is_backed_by_file
+
+    def load(self) -> AgentState:
+        """Return the predecessor's state. The first events will be the differences from it."""
+        self._last_saved_group = self._state_file.load()
+        return self._last_saved_group
+
+    def save(self, group: AgentState) -> None:
+        """Save the state, then the events and restarts since the last call.
+
+        If the state cannot be written, members keep running all the same. The next supervisor then finds them by their
+        environment tags.
+        """
+        try:
+            self._state_file.save(group)
+        except OSError as error:
+            if not self._has_write_failed:
+                self._owner.log.error("cannot write %s: %s", self._state_file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+            self._has_write_failed = True
+        else:
+            self._has_write_failed = False
+        before, self._last_saved_group = self._last_saved_group, group
+        if self.is_job:
+            before = replace(before, members=group.members)
+        for name, kind in restart_kind.list_restarts(before, group):
+            number = int(name.rpartition("/")[2])
+            self._restart_counters.add(
+                (number - 1) * len(restart_kind.RESTART_KINDS) + restart_kind.RESTART_KINDS.index(kind)
+            )
+        self._ring.write(list_group_events(before, group, agent=self._agent, at=self._ring.now))
+        self._restart_counters.restore_file_if_removed()
+
+    def remove(self) -> None:
+        """Remove the state file, after every member has stopped. The events stay."""
+        self._state_file.remove()

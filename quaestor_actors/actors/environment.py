@@ -1,0 +1,156 @@
+"""The environment of the actors, in one place: clocks, random numbers, processes, ports, adapters.
+
+Actors reach it as `self.env`. Tests replace it before they create actors, to run all of them in one process with a
+simulated clock.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import signal
+import sys
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, ParamSpec, Protocol, TypeVar
+
+from setproctitle import setproctitle
+from thespian.actors import ActorAddress
+
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_s
+from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess, measure_own_busy_s, read_activity
+from quaestor_actors.adapters.output.own_output import wrap_nonblocking
+from quaestor_actors.core.agent.launch import LaunchSpec
+from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.tree.hang_detection import ProcessActivity
+from quaestor_actors.util import ports
+from quaestor_actors.util.ports import PortHolder
+
+P = ParamSpec("P")
+Adapter = TypeVar("Adapter")
+
+
+class ProcessOperations(Protocol):
+    """The operations on processes. `adapters.members.processes` documents each of them."""
+
+    def spawn(
+        self, spec: LaunchSpec, *, member: str, port: int | None, environment: Mapping[str, str], log_path: Path
+    ) -> WatchedProcess:
+        """Start a member, or raise a SpawnError."""
+
+    def watch(self, process: ProcessId) -> WatchedProcess | None:
+        """Open a descriptor on a live process; None if it has ended."""
+
+    def watch_pid(self, pid: int) -> WatchedProcess | None:
+        """Open a descriptor on the process that has this pid now; None if there is none."""
+
+    def watch_child(self, pid: int) -> WatchedProcess:
+        """Open a descriptor on a child that has not been reaped yet."""
+
+    def is_stopped(self, pid: int) -> bool:
+        """Return whether a process is suspended."""
+
+    def kill(self, watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
+        """Send a signal to one process, but not to its group."""
+
+    def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
+        """Send a signal to a process and its group."""
+
+    def reap(self, watched: WatchedProcess) -> ProcessExit:
+        """End the remaining processes of an ended member's group, close its descriptor, and return how it ended."""
+
+    def forget(self, watched: WatchedProcess) -> None:
+        """Close the descriptor of a watched process."""
+
+    def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
+        """Return the members whose tag has this prefix, each with the rest of its tag."""
+
+    def find_remains(self, prefix: str) -> dict[ProcessId, str]:
+        """Return the orphans that members with this tag prefix have left behind, each with the rest of its tag."""
+
+    def is_tagged(self, process: ProcessId, prefix: str) -> bool:
+        """Return whether a process is a member whose tag has this prefix."""
+
+    def listens_on(self, process: ProcessId, port: int) -> bool:
+        """Return whether a process can be seen to listen on a port."""
+
+    def rss_bytes(self, pid: int) -> int | None:
+        """Return the resident memory of a process."""
+
+
+class PortOperations(Protocol):
+    """The queries about ports. `util.ports` documents each of them."""
+
+    def is_taken(self, host_name: str, port: int) -> bool:
+        """Return whether a process listens on a port."""
+
+    def can_be_shared(self, host_name: str, port: int, *, uid: int | None = None) -> bool:
+        """Return whether a new server may listen on a port although others listen there."""
+
+    def free_port(self, host_name: str) -> int:
+        """Return a free port."""
+
+    def holder_of(self, port: int) -> PortHolder:
+        """Return the process that listens on a port."""
+
+
+LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
+
+
+def log_to_stderr(level: str = "info") -> None:
+    """Write this process's log to standard error, which the launcher has redirected to the system's log file.
+
+    This replaces Thespian's root logger, which sends every record to its logger process, at 1.5 ms a line.
+    """
+    root = logging.RootLogger(logging.getLevelNamesMapping()[level.upper()])
+    handler = logging.StreamHandler(wrap_nonblocking(sys.stderr))
+    handler.setFormatter(logging.Formatter(LOG_FORMAT))
+    root.addHandler(handler)
+    logging.root = root
+    logging.Logger.root = root
+    logging.Logger.manager = logging.Manager(root)
+
+
+def get_newest_child_pid(owner: Any) -> int:
+    """Return the pid of the child that an actor created last. Thespian has no public function for it."""
+    return int(owner._myRef._child_procs[-1].childProc.pid)  # noqa: SLF001 - see above
+
+
+def has_delivered_all(owner: Any, address: ActorAddress) -> bool:
+    """Return whether all messages from an actor to an address have been delivered."""
+    transport = getattr(owner._myRef, "transport", None)  # noqa: SLF001 - Thespian has no public function for it
+    return transport is None or not transport.has_pending_message(address)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ActorEnvironment:
+    """The clocks, processes, ports and adapters that actors use; by default the real ones. Times are seconds."""
+
+    clock: Callable[[], float] = time.monotonic
+    boot_clock: Callable[[], float] = read_boot_clock
+    """The clock of the seconds since the machine's boot, suspended time included."""
+    wall_clock: Callable[[], float] = time.time
+    """The clock of the seconds since the epoch, for times that people see."""
+    random_fraction: Callable[[], float] = random.random
+    """The source of random numbers from 0 to 1, for jitter. Not for secrets."""
+    processes: ProcessOperations = processes
+    ports: PortOperations = ports
+    get_newest_child_pid: Callable[[Any], int] = get_newest_child_pid
+    read_activity: Callable[[ProcessId], ProcessActivity | None] = read_activity
+    """The function that returns the current activity of an actor's process, or None if it has ended."""
+    measure_own_busy_s: Callable[[], float] = measure_own_busy_s
+    """The function that returns how long this process has had work to do since its start."""
+    measure_longest_cpu_wait_s: Callable[[int], float] = measure_longest_cpu_wait_s
+    """The function that returns how long a member has waited for a CPU since its start."""
+    has_delivered_all: Callable[[Any, ActorAddress], bool] = has_delivered_all
+    set_title: Callable[[str], None] = setproctitle
+    """The function that sets the title of the actor's process, for ps and top."""
+    log_to_stderr: Callable[[str], None] = log_to_stderr
+
+    def make(self, adapter: Callable[P, Adapter], /, *args: P.args, **kwargs: P.kwargs) -> Adapter:
+        """Create an adapter: a timer, a mailbox, a thread, or a connection."""
+        return adapter(*args, **kwargs)

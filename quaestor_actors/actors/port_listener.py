@@ -1,0 +1,48 @@
+"""Listening on a port, for the actors with an HTTP server."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.messages.supervision import PortReported
+from quaestor_actors.errors import ConflictError, OperationError
+
+WAKE_KEY = "listen"
+LISTEN_RETRY_S = 5.0
+"""The time between two attempts to listen on a port that is taken."""
+
+
+class PortListener:
+    """Makes an actor's server listen. If the port is taken, it reports that and tries again later."""
+
+    def __init__(self, owner: TreeActor, start: Callable[[], None], address: str) -> None:
+        """Store the arguments. The owner calls `listen` at its start, and for the key WAKE_KEY.
+
+        Args:
+            owner: the actor.
+            start: makes the server listen; raises a ConflictError or an OperationError if that is impossible.
+            address: the URL at which the server answers.
+        """
+        self._owner = owner
+        self._start_server = start
+        self._address = address
+        self._last_error: str | None = None
+
+    def listen(self) -> None:
+        """Try to listen, and report the outcome if it differs from the previous one."""
+        problem = ""
+        try:
+            self._start_server()
+        except (ConflictError, OperationError) as error:
+            problem = str(error)
+            self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + LISTEN_RETRY_S)
+        if problem == self._last_error:
+            return
+        self._last_error = problem
+        if problem:
+            self._owner.log.error("%s", problem)
+        else:
+            self._owner.log.info("listening at %s", self._address)
+        name = self._owner.identity.name
+        self._owner.send(self._owner.parent, PortReported(name=name, address=self._address, error=problem))

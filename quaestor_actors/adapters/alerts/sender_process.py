@@ -1,0 +1,130 @@
+"""Sends each message in a process of its own, so that no name service, server or program can hold up others.
+
+The process is forked: it runs the code that was loaded, also after an upgrade of the package. It reads the secrets
+itself, so they are in no other process, in no argument and in no variable.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import NoReturn, TextIO
+
+from quaestor_actors.adapters.alerts.mail import send_mail
+from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome, NotSentError
+from quaestor_actors.adapters.alerts.program import run_alert_program
+from quaestor_actors.adapters.alerts.webhook import list_secrets, post_to_webhook
+from quaestor_actors.core.alerts.message import AlertMessage
+from quaestor_actors.core.alerts.placeholders import parse_secrets
+from quaestor_actors.core.secrets.masking import Masker
+from quaestor_actors.core.secrets.secret_values import select_credentials
+from quaestor_actors.core.spec import ReceiverSpec
+from quaestor_actors.util import bounded, system_calls
+from quaestor_actors.util.secret_file import REPLACED_FILE_RULES, describe_failure, read_secret_file
+
+ATTEMPT_TIMEOUT_S = 30.0
+"""The seconds that one attempt may take. The process and all that it has started are killed then."""
+_MAX_PROBLEM_LENGTH = 300
+
+
+class DeliveryAttempt:
+    """An attempt to send a message."""
+
+    def __init__(self, receiver: ReceiverSpec, message: AlertMessage) -> None:
+        """Start the process. The caller waits until `pidfd` is readable, or until the deadline.
+
+        Raises:
+            OSError: it cannot be started.
+        """
+        # A pipe can be full or broken, and a full disk is a reason for a message.
+        self._result_file = os.fdopen(system_calls.memfd_create("answer"), "w+")
+        self._pid = os.fork()
+        if self._pid == 0:
+            _deliver_and_exit(receiver, message, self._result_file)
+        self.pidfd = system_calls.pidfd_open(self._pid)
+
+    def finish(self) -> DeliveryOutcome:
+        """Return the outcome. If the process still runs, it is killed, with all that it has started."""
+        is_late = not select.select([self.pidfd], [], [], 0)[0]
+        if is_late:
+            os.killpg(self._pid, signal.SIGKILL)
+        # Even a killed process may wait for a file system.
+        reaping = bounded.BackgroundCall(os.waitpid, self._pid, 0)
+        status = (
+            reaping.get_result()[1] if reaping.wait(bounded.CALL_TIMEOUT_S if is_late else ATTEMPT_TIMEOUT_S) else 0
+        )
+        os.close(self.pidfd)
+        with self._result_file as answer:
+            answer.seek(0)
+            try:
+                return DeliveryOutcome(**json.load(answer))
+            except ValueError:
+                code = os.waitstatus_to_exitcode(status)
+                how = f"not done within {ATTEMPT_TIMEOUT_S:g} s" if is_late else f"its process exited with code {code}"
+                return DeliveryOutcome(problem=how)
+
+
+def _deliver_and_exit(receiver: ReceiverSpec, message: AlertMessage, answer: TextIO) -> NoReturn:
+    """Send a message, write the outcome to `answer`, and exit the process."""
+    code = 1
+    try:
+        os.setsid()
+        # Nobody else ends it if its parent is killed.
+        signal.signal(signal.SIGALRM, signal.SIG_DFL)
+        signal.alarm(round(ATTEMPT_TIMEOUT_S))
+        # The descriptors of an actor are its own: a listening socket would keep its port.
+        os.closerange(3, answer.fileno())
+        os.closerange(answer.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
+        json.dump(asdict(_deliver(receiver, message)), answer)
+        answer.flush()
+        code = 0
+    finally:
+        os._exit(code)
+
+
+def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
+    path, secrets, warnings = receiver.secrets_file, dict[str, str](), list[str]()
+    if path is not None:
+        try:
+            file = read_secret_file(path, REPLACED_FILE_RULES)
+            secrets, warnings = parse_secrets(file.content), list(file.warnings)
+        except OSError as error:
+            return DeliveryOutcome(problem=describe_failure(path, error))
+        except ValueError as error:
+            return DeliveryOutcome(problem=f"{path}: {error}")
+    try:
+        remark = _sanitize_problem(_send_to_receiver(receiver, message, secrets), receiver, secrets)
+        return DeliveryOutcome(remark="; ".join(filter(None, (remark, *warnings))))
+    except KeyError as error:
+        return DeliveryOutcome(problem=f"{path} has no secret {error.args[0]}")
+    except (NotSentError, ValueError) as error:
+        return DeliveryOutcome(
+            problem=_sanitize_problem(str(error), receiver, secrets), wait_s=getattr(error, "wait_s", 0.0)
+        )
+
+
+def _send_to_receiver(receiver: ReceiverSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
+    """Send a message; return what was wrong although it has arrived."""
+    if receiver.webhook is not None:
+        post_to_webhook(receiver.webhook, message, secrets)
+    elif receiver.mail is not None:
+        return send_mail(receiver.mail, message, secrets)
+    else:
+        run_alert_program(receiver.program, message)
+    return ""
+
+
+def _sanitize_problem(problem: str, receiver: ReceiverSpec, secrets: Mapping[str, str]) -> str:
+    """Return a problem as one short line without secrets. A server or a program may repeat whatever it has got."""
+    if not problem:
+        return ""
+    # A program inherits the environment, and the address of a proxy may have a password.
+    hidden = [*secrets.values(), *select_credentials(os.environ.items(), receiver.program[1:])]
+    hidden += () if receiver.webhook is None else list_secrets(receiver.webhook, secrets)
+    problem = Masker(hidden).mask(problem)
+    line = " ".join("".join(each if each.isprintable() else " " for each in problem).split())
+    return line[:_MAX_PROBLEM_LENGTH]

@@ -1,0 +1,79 @@
+"""Performs the requests of `core.store_requests` without a thread, for a store in memory, which answers at once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from quaestor_actors.adapters.etcd.store_thread import RequestPerformer
+from quaestor_actors.core.store import Store
+from quaestor_actors.core.store_requests import StoreRequest
+
+LOOP_ITERATIONS = 8
+"""The loop iterations that a request gets. It is answered in the first; a watch reports it two later."""
+
+
+class InlineStoreRunner:
+    """Does the same as a `StoreThread`, in the caller's thread. `perform` returns when the answers have been given."""
+
+    def __init__(
+        self, store: Store, *, prefix: str, on_event: Callable[[Any], None], on_crash: Callable[[BaseException], None]
+    ) -> None:
+        """Prepare the store; `start` opens the loop.
+
+        Args:
+            store: It must answer at once.
+            prefix: The prefix of all keys to list and watch.
+            on_event: Called with the answers to requests.
+            on_crash: Called with an unexpected error.
+        """
+        self._performer = RequestPerformer([store], prefix=prefix, owner=None, on_event=on_event)
+        self._on_crash = on_crash
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def start(self) -> None:
+        """Open the loop, on which nothing runs between two calls."""
+        self._loop = asyncio.new_event_loop()
+
+    def perform(self, request: StoreRequest) -> None:
+        """Perform a request."""
+        self._performer.begin(self, request)
+        self._run(_yield_to_loop())
+
+    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run a coroutine as a task, during this call and later ones."""
+        task = self._require_loop().create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def stop(self) -> None:
+        """Close the store and the loop. A second call does nothing."""
+        if self._loop is not None:
+            self._run(self._performer.close())
+            for task in self._tasks:
+                task.cancel()
+            self._run(_yield_to_loop())
+            self._run(self._loop.shutdown_asyncgens())
+            self._loop.close()
+            self._loop = None
+
+    def _require_loop(self) -> asyncio.AbstractEventLoop:
+        if self._loop is None:
+            raise RuntimeError("the store was not started")
+        return self._loop
+
+    def _run(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        self._require_loop().run_until_complete(coroutine)
+
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._on_crash(error)
+
+
+async def _yield_to_loop() -> None:
+    for _ in range(LOOP_ITERATIONS):
+        await asyncio.sleep(0)

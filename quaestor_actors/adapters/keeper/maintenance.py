@@ -1,0 +1,149 @@
+"""Maintains the etcd on this host: keeps it small, and lets `MembershipMaintainer` maintain its membership."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+
+from quaestor_actors.adapters.etcd.members import EtcdAdminClient
+from quaestor_actors.core.etcd import upkeep
+from quaestor_actors.core.etcd.upkeep import EtcdStatus, UpkeepRules, UpkeepState
+from quaestor_actors.core.store import StoreDeniedError, StoreError
+
+if TYPE_CHECKING:
+    from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
+
+COMPACTION_DELAY_S: Final = 0.01
+"""The seconds between two compactions, in which etcd deletes the old revisions."""
+UNHEALTHY_CHECK_INTERVAL_S: Final = 1.0
+"""The seconds between two checks while etcd does not serve."""
+MIN_MEMBER_CHECK_INTERVAL_S: Final = 0.5
+"""The minimum seconds between two checks of the members."""
+
+
+class EtcdMaintainer:
+    """Checks, compacts and defragments one etcd periodically. Call all methods on one event loop."""
+
+    def __init__(self, store: EtcdAdminClient, rules: UpkeepRules) -> None:
+        """Store the client for this host's server, and the server's limits."""
+        self.members: MembershipMaintainer | None = None
+        """The maintainer of the membership; None: this is the only server, and always will be."""
+        self._store, self._rules = store, rules
+        self._upkeep: UpkeepState | None = None
+        """The state of compaction and defragmentation; None: this server does not lead."""
+        self._status: EtcdStatus | None = None
+        self._status_checked_event = asyncio.Event()
+        self._flush_requested_event = asyncio.Event()
+        self._last_errors_by_task: dict[str, str] = {}
+        self._log = logging.getLogger("etcd")
+
+    async def run(self) -> None:
+        """Maintain etcd until the task is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            # Each of them may wait for seconds, in which the history must not grow.
+            tasks.create_task(self._check_members_forever())
+            tasks.create_task(self._flush_log_on_request())
+            while True:
+                delay_s = await self._check_server()
+                await asyncio.sleep(delay_s)
+
+    async def _check_server(self) -> float:
+        """Check the server, do the upkeep if it leads, and return the delay before the next check."""
+        try:
+            self._status = await self._store.read_status()
+        except StoreError as error:
+            self._log.debug("etcd does not tell its status: %s", error)
+            self._status = None
+        if self._status is not None and self.members is not None and not self.members.is_own_server(self._status):
+            # The cluster has adopted another etcd that had the port, such as the service of the distribution.
+            self._status = None
+        self._status_checked_event.set()
+        status, state, self._upkeep = self._status, self._upkeep, None
+        if status is None or not status.has_leader:
+            return UNHEALTHY_CHECK_INTERVAL_S
+        if status.is_leader:
+            with self._catch_and_log_errors("compact and defragment"):
+                return await self._run_leader_upkeep(state, status)
+        return upkeep.CHECK_INTERVAL_S
+
+    async def _run_leader_upkeep(self, state: UpkeepState | None, status: EtcdStatus) -> float:
+        now = time.monotonic()
+        if state is None:
+            compacted = await self._store.read_compacted_revision() if self._rules.is_attended else 0
+            state = UpkeepState(
+                last_status=status,
+                compacted_revision=compacted,
+                written_since_index=status.log_index,
+                next_defragment_at=now + upkeep.DEFRAGMENT_INTERVAL_S,
+            )
+        state, chores = upkeep.decide_upkeep(state, status, now, self._rules)
+        for revision in chores.compactions:
+            await self._store.compact(revision)
+            await asyncio.sleep(COMPACTION_DELAY_S)
+        self._upkeep = state
+        if chores.should_flush_log:
+            self._flush_requested_event.set()
+        if chores.should_defragment:
+            await self._defragment_all(status, is_quiet=chores.is_quiet)
+        return chores.next_check_delay_s
+
+    async def _defragment_all(self, status: EtcdStatus, *, is_quiet: bool) -> None:
+        """Defragment each member, this one last, and clear the space alarm if all then have free space."""
+        free_space_results = []
+        if (members := self.members) is not None:
+            for host in members.local_etcd.other_hosts:
+                free_space_results.append(await members.other_hosts.defragment(host, is_quiet=is_quiet))
+                if free_space_results[-1] is None and not upkeep.may_skip_member(
+                    status, is_quiet=is_quiet, is_running=await members.is_running(host)
+                ):
+                    return
+        free_space_results.append(await defragment(self._store, self._rules, is_quiet=is_quiet))
+        if status.is_full and False not in free_space_results:
+            await self._store.clear_space_alarm()
+            self._log.warning("etcd was full, has room again, and takes changes")
+
+    async def _check_members_forever(self) -> None:
+        while await self._status_checked_event.wait():
+            self._status_checked_event.clear()
+            if self.members is not None:
+                with self._catch_and_log_errors("check the members of"):
+                    await self.members.check(self._status)
+            await asyncio.sleep(MIN_MEMBER_CHECK_INTERVAL_S)
+
+    async def _flush_log_on_request(self) -> None:
+        while await self._flush_requested_event.wait():
+            self._flush_requested_event.clear()
+            with self._catch_and_log_errors("free the memory of"):
+                await self._store.write_empty_entries(upkeep.IN_MEMORY_LOG_ENTRIES)
+
+    @contextmanager
+    def _catch_and_log_errors(self, task: str) -> Iterator[None]:
+        """Log each new reason for which a task fails. The next check tries again."""
+        try:
+            yield
+        except (StoreError, OSError) as error:
+            if self._last_errors_by_task.get(task) != str(error):
+                level = logging.WARNING if isinstance(error, StoreDeniedError | OSError) else logging.INFO
+                self._log.log(level, "cannot %s etcd: %s", task, error)
+            self._last_errors_by_task[task] = str(error)
+
+
+async def defragment(store: EtcdAdminClient, rules: UpkeepRules, *, is_quiet: bool) -> bool:
+    """Defragment a server's file if it needs that, and return whether it then has enough free space.
+
+    Raises:
+        StoreError: it does not answer, or refuses.
+    """
+    await store.wait_for_defragmentation()
+    before = await store.read_status()
+    if not upkeep.needs_defragmentation(before, rules, is_quiet=is_quiet):
+        return upkeep.has_free_space(before, rules)
+    await store.defragment()
+    after = await store.read_status()
+    text = "etcd at %s was defragmented, from %d to %d MB"
+    logging.getLogger("etcd").info(text, store.address, before.size_bytes // 1_000_000, after.size_bytes // 1_000_000)
+    return upkeep.has_free_space(after, rules)

@@ -1,0 +1,241 @@
+"""Maintains the membership of this host's etcd while it runs."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Mapping, Sequence
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHosts, fetch_host_reports, is_serving
+from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_digest, fetch_members
+from quaestor_actors.core.etcd.damage import DataVerdict, judge_data
+from quaestor_actors.core.etcd.founding import (
+    DataStatus,
+    EtcdHost,
+    HostReport,
+    NoReport,
+    StartupAction,
+    decide_startup,
+    explain_no_majority,
+)
+from quaestor_actors.core.etcd.membership import (
+    ListedMember,
+    find_unconfigured_member,
+    is_next_to_enable_tls,
+    needs_plain_port,
+    should_remove_member,
+)
+from quaestor_actors.core.etcd.upkeep import EtcdStatus
+
+if TYPE_CHECKING:
+    from quaestor_actors.adapters.etcd.members import EtcdAdminClient
+
+MEMBER_CHECK_INTERVAL_S: Final = 30.0
+"""The seconds between two checks of the members while they need no correction."""
+UNSTARTED_MEMBER_GRACE_S: Final = 600.0
+"""The seconds for which a member that never ran is kept: an operator may add it before its host."""
+RESTART_RETRY_S: Final = 60.0
+"""The seconds after which a restart that has not happened is requested again."""
+
+
+class MembershipMaintainer:
+    """Repairs this host's member, and removes those of hosts that have left. It raises `StoreError` and `OSError`."""
+
+    def __init__(
+        self,
+        local_etcd: LocalEtcd,
+        store: EtcdAdminClient,
+        other_hosts: OtherHosts,
+        *,
+        restart: Callable[[str], None],
+        report: Callable[[str], None],
+    ) -> None:
+        """Store the dependencies, without checking anything yet.
+
+        Args:
+            local_etcd: this host's member.
+            store: a client for it.
+            other_hosts: the client for the other hosts.
+            restart: restarts it, given a reason.
+            report: gets each new reason for which it does not serve; empty: it does, or the reason is unknown.
+        """
+        self.local_etcd, self.other_hosts = local_etcd, other_hosts
+        self._report_problem = report
+        self._last_problem: str | None = None
+        self.reports: Mapping[str, HostReport | NoReport] = {}
+        """The reports of the other hosts by address, while etcd runs but does not serve."""
+        self._store, self._restart_etcd = store, restart
+        self._member_id = ""
+        self._unstarted_since_by_id: dict[str, float] = {}
+        """The members that have never run, each with the time when it was first seen."""
+        self._start_id = ""
+        """The id of the etcd start to which the next three fields refer."""
+        self._is_data_compared = False
+        self._next_member_check_at = self._next_restart_at = -inf
+        self._log = logging.getLogger("etcd")
+
+    def update_hosts(self, local_etcd: LocalEtcd, other_hosts: OtherHosts) -> None:
+        """Continue with another list of hosts, or another client for them."""
+        if local_etcd.hosts != self.local_etcd.hosts:
+            self._next_member_check_at = -inf
+        self.local_etcd, self.other_hosts = local_etcd, other_hosts
+
+    def is_own_server(self, status: EtcdStatus) -> bool:
+        """Return whether a server is the one that has this host's data."""
+        if status.member_id != self._member_id:
+            self._member_id = self.local_etcd.files.read_state().member_id
+        return status.member_id == self._member_id
+
+    async def is_running(self, host: EtcdHost) -> bool:
+        """Return whether another host's etcd runs. An etcd lists its members even while it defragments."""
+        return isinstance(await fetch_members(host.url, self.local_etcd.tls), EtcdClusterView)
+
+    async def check(self, status: EtcdStatus | None) -> None:
+        """Run the checks that are due; `status` is that of this host's etcd, or None if it does not answer."""
+        if (start := self.local_etcd.files.last_start_id) != self._start_id:
+            self._start_id, self._is_data_compared, self._next_member_check_at, self._next_restart_at = (
+                start,
+                False,
+                -inf,
+                -inf,
+            )
+        if status is None or not status.has_leader:
+            await self._diagnose_not_serving()
+            return
+        self._update_problem("", {})
+        if time.monotonic() >= self._next_member_check_at:
+            self.local_etcd.files.record_serving()
+            if await self._correct_members(status):
+                self._next_member_check_at = time.monotonic() + MEMBER_CHECK_INTERVAL_S
+        if status.is_damaged or not self._is_data_compared:
+            await self._compare_data_with_others(status)
+
+    def _update_problem(self, problem: str, reports: Mapping[str, HostReport | NoReport]) -> None:
+        self.reports = reports
+        if problem != self._last_problem:
+            self._last_problem = problem
+            self._report_problem(problem)
+
+    def _request_restart(self, reason: str) -> None:
+        if time.monotonic() >= self._next_restart_at:
+            self._next_restart_at = time.monotonic() + RESTART_RETRY_S
+            self._log.warning("etcd restarts: %s", reason)
+            self._restart_etcd(reason)
+
+    async def _diagnose_not_serving(self) -> None:
+        """Find out why etcd does not serve, and restart it if it cannot use its data as it is."""
+        local_etcd, own = self.local_etcd, self.local_etcd.files.read_state()
+        if (waits := local_etcd.files.wait_reason) or own.status is DataStatus.EMPTY:
+            self._update_problem(waits, {})
+            return
+        known = await fetch_members(local_etcd.this_host.url, local_etcd.tls)
+        members = known.members if isinstance(known, EtcdClusterView) else ()
+        # etcd counts its majority by its own members, which may still include those of removed hosts.
+        voters = [local_etcd.find_host(each) for each in members if each.member_id != own.member_id]
+        reports = await fetch_host_reports(self.other_hosts, (*local_etcd.other_hosts, *voters))
+        of_voters = {each.address: reports[each.address] for each in (voters if members else local_etcd.other_hosts)}
+        alone_file = str(local_etcd.files.alone_file.absolute())
+        step = decide_startup(local_etcd.this_host.address, own, local_etcd.addresses, reports).action
+        if step is StartupAction.MOVE_ASIDE:
+            self._request_restart("its data belongs to no member of the others")
+        elif step is StartupAction.CONTINUE_ALONE:
+            if not local_etcd.files.has_started_alone:
+                self._request_restart("an operator has declared the data of the other hosts lost")
+        elif not self._use_plain_port(
+            next((each for each in members if each.is_at(local_etcd.this_host.url)), None), members
+        ):
+            # Hosts that are not secured yet do not answer by TLS.
+            is_known = not local_etcd.files.has_plain_port
+            problem = (
+                explain_no_majority(of_voters, configured_hosts=local_etcd.addresses, alone_file=alone_file)
+                if is_known
+                else ""
+            )
+            self._update_problem(problem, reports)
+
+    def _use_plain_port(self, own: ListedMember | None, members: Sequence[ListedMember]) -> bool:
+        """Restart etcd without peer TLS if the others list it without; return whether that was needed."""
+        if (
+            own is None
+            or self.local_etcd.files.has_plain_port
+            or not needs_plain_port(own, members, self.local_etcd.this_host.url)
+        ):
+            return False
+        self.local_etcd.files.record_plain_port(is_ending=False)
+        self._request_restart("the others know it without TLS, until all hosts are secured")
+        return True
+
+    async def _correct_members(self, status: EtcdStatus) -> bool:
+        """Make the next change that brings etcd's members nearer to the hosts; return whether none is needed."""
+        local_etcd, members = self.local_etcd, await self._store.list_members()
+        own = next((each for each in members if each.member_id == status.member_id), None)
+        if own is None or self._use_plain_port(own, members):
+            return False
+        if local_etcd.belongs_to_other_host(own):
+            local_etcd.files.record_damage()
+            self._request_restart(f"its data is a copy of that of {own.peer_urls[0]}")
+            return False
+        if local_etcd.files.has_plain_port:
+            await self._switch_to_tls(own, members)
+            return False
+        if local_etcd.this_host.url not in own.peer_urls:
+            await self._store.update_peer_url(own.member_id, local_etcd.this_host.url)
+            self._log.info("the others now reach this host's etcd at %s", local_etcd.this_host.url)
+        now = time.monotonic()
+        self._unstarted_since_by_id = {
+            each.member_id: self._unstarted_since_by_id.get(each.member_id, now) for each in members if not each.name
+        }
+        recent = (each for each, since in self._unstarted_since_by_id.items() if now < since + UNSTARTED_MEMBER_GRACE_S)
+        # The list of such a member may be newer than that of this host.
+        stay = {own.member_id, *recent, *await self.other_hosts.announce_hosts(own, members)}
+        unnamed = find_unconfigured_member(members, [host.url for host in local_etcd.hosts], stay)
+        if unnamed is not None:
+            await self._remove_if_unneeded(unnamed)
+        return unnamed is None
+
+    async def _switch_to_tls(self, own: ListedMember, members: Sequence[ListedMember]) -> None:
+        local_etcd = self.local_etcd
+        if local_etcd.this_host.url not in own.peer_urls:
+            reports = await fetch_host_reports(
+                self.other_hosts, (each.host for each in members if each != own and each.name)
+            )
+            serving = [each.member_id for each in members if is_serving(reports.get(each.name, NoReport.LOST))]
+            if not is_next_to_enable_tls(own, members, serving):
+                return
+            await self._store.update_peer_url(own.member_id, local_etcd.this_host.url)
+        local_etcd.files.record_plain_port(is_ending=True)
+        self._request_restart("it changes to TLS between the hosts")
+
+    async def _remove_if_unneeded(self, member: ListedMember) -> None:
+        """Remove a member whose host is no longer configured, so that it does not count for the majority."""
+        asked = (*self.local_etcd.other_hosts, member.host) if member.name else self.local_etcd.other_hosts
+        if should_remove_member(member, self.local_etcd.addresses, await fetch_host_reports(self.other_hosts, asked)):
+            await self._store.remove_member(member.member_id)
+            self._log.warning(
+                "%s is not among the hosts any more: its member of etcd was removed", member.name or member.peer_urls[0]
+            )
+
+    async def _compare_data_with_others(self, status: EtcdStatus) -> None:
+        """Compare the data with that of other hosts: after each start, and when etcd has found that they differ."""
+        members = await self._store.list_members(is_linearizable=False)
+        if len(members) == 1 and not status.is_damaged:
+            self._is_data_compared = True
+            return
+        asked = await asyncio.gather(
+            *(fetch_digest(each.host.url, self.local_etcd.tls, status.revision) for each in members)
+        )
+        found = dict(zip((each.member_id for each in members), asked, strict=True))
+        match judge_data(found.pop(status.member_id, None), [*found.values()]):
+            case DataVerdict.DISCARD_DATA:
+                self.local_etcd.files.record_damage()
+                self._request_restart("the data of this host is damaged, so it takes that of the others")
+            case DataVerdict.CONTINUE:
+                self._is_data_compared = True
+                if status.is_damaged:
+                    self._log.warning("all hosts that answer have the same data again")
+                    await self._store.clear_damage_alarm()
+            case DataVerdict.WAIT if status.is_damaged:
+                self._log.error("the data of the hosts differ, and etcd refuses all changes")

@@ -1,0 +1,159 @@
+"""Writes and reads the tags by which a supervisor finds its members when its state file is lost."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+from collections.abc import Iterator
+from pathlib import Path
+
+from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.core.member.process_tags import (
+    TaggedProcess,
+    compute_rlimit_tag,
+    is_tag_of_process,
+    matches_environment_tag,
+    select_member_processes,
+)
+from quaestor_actors.core.process_id import ProcessId
+
+MEMBER_VARIABLE = "QUAESTOR_MEMBER"
+"""The name of the variable that holds a member's environment tag.
+
+The tag names the agent's state file, the member, its incarnation and its port.
+"""
+
+_TAG_RLIMIT = 10
+"""The rlimit that holds a member's rlimit tag: RLIMIT_LOCKS.
+
+It has had no effect since Linux 2.4.25 (getrlimit(2)), so no program changes it.
+"""
+_UNKNOWN_RLIMIT_TAG = -1
+
+
+@contextlib.contextmanager
+def set_rlimit_tag_for_child(tag: str) -> Iterator[None]:
+    """Make a member that is started in this block inherit its rlimit tag from the first moment.
+
+    The member may start children at once, and this process may be killed before it knows the member's pid. So the tag
+    names the next free pid, which is most likely the member's.
+    """
+    own = resource.getrlimit(_TAG_RLIMIT)
+    # The last field is the latest pid, see proc_loadavg(5).
+    expected = int(proc_stat.read_small_file("/proc/loadavg").split()[-1]) + 1
+    # A hard limit may forbid it. Then the oldest process with the environment tag counts as the member.
+    with contextlib.suppress(ValueError):
+        resource.setrlimit(_TAG_RLIMIT, (compute_rlimit_tag(expected, tag), own[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(_TAG_RLIMIT, own)
+
+
+def set_rlimit_tag(pid: int, tag: str) -> None:
+    """Set the rlimit tag of a member that was just started, now that its pid is certain."""
+    # It may have ended, or run as another user. Then its environment tag cannot be read either.
+    with contextlib.suppress(PermissionError, ProcessLookupError, ValueError):
+        _, highest = resource.prlimit(pid, _TAG_RLIMIT)
+        resource.prlimit(pid, _TAG_RLIMIT, (compute_rlimit_tag(pid, tag), highest))
+
+
+def find_tagged_members(prefix: str) -> dict[ProcessId, str]:
+    """Return every live member whose environment tag begins with the prefix, with the rest of its tag.
+
+    Processes that members have started are left out, even if they lead a session of their own or have outlived their
+    member.
+    """
+    leaders = (read_session_leader(pid, tag) for pid, tag in _iter_tagged_pids(prefix))
+    found = select_member_processes(each for each in leaders if each is not None)
+    return {each.process: each.environment_tag.removeprefix(prefix) for each in found}
+
+
+def find_tagged_processes(prefix: str) -> dict[ProcessId, str]:
+    """Return every live process whose environment tag begins with the prefix, with the rest of its tag.
+
+    Processes that members have started are among them.
+    """
+    found = {}
+    for pid, tag in _iter_tagged_pids(prefix):
+        if (ticks := proc_stat.read_start_ticks(pid)) is not None:
+            found[ProcessId(pid=pid, start_ticks=ticks)] = tag.removeprefix(prefix)
+    return found
+
+
+def find_orphans(prefix: str) -> dict[ProcessId, str]:
+    """Return every live process with the tag prefix whose member has ended, or that has left its session.
+
+    For most processes the rlimit tag is enough, and reading it is a hundred times as fast as reading an environment. If
+    the prefix is a whole environment tag, the rlimit tag also reveals processes that have overwritten their environment
+    with a title.
+    """
+    found = {}
+    for pid in proc_stat.list_pids():
+        if not _may_be_orphan(pid, rlimit_tag := _read_rlimit_tag(pid)):
+            continue
+        tag = prefix if matches_environment_tag(rlimit_tag, prefix) else _read_environment_tag(pid, prefix)
+        if tag is not None and (ticks := proc_stat.read_start_ticks(pid)) is not None:
+            found[ProcessId(pid=pid, start_ticks=ticks)] = tag.removeprefix(prefix)
+    return found
+
+
+def _may_be_orphan(pid: int, rlimit_tag: int) -> bool:
+    if rlimit_tag == resource.RLIM_INFINITY or is_tag_of_process(rlimit_tag, pid):
+        return False
+    try:
+        session = os.getsid(pid)
+    except ProcessLookupError:
+        return False
+    return not is_tag_of_process(rlimit_tag, session) or proc_stat.read_start_ticks(session) is None
+
+
+def is_tagged_session_leader(process: ProcessId, prefix: str) -> bool:
+    """Return whether a process leads a session and has the tag prefix; a member may have started it."""
+    try:
+        return _read_environment_tag(process.pid, prefix) is not None and os.getsid(process.pid) == process.pid
+    except ProcessLookupError:
+        return False
+
+
+def _iter_tagged_pids(prefix: str) -> Iterator[tuple[int, str]]:
+    for pid in proc_stat.list_pids():
+        if (tag := _read_environment_tag(pid, prefix)) is not None:
+            yield pid, tag
+
+
+def _read_environment_tag(pid: int, prefix: str) -> str | None:
+    """Return the tag in a process's initial environment if it begins with the prefix.
+
+    This must be fast: hundreds of supervisors check every process of the machine when they start.
+    """
+    try:
+        variables = b"\0" + proc_stat.read_whole_file(f"/proc/{pid}/environ")
+    except (FileNotFoundError, PermissionError, ProcessLookupError):
+        return None
+    _, found, rest = variables.partition(os.fsencode(f"\0{MEMBER_VARIABLE}={prefix}"))
+    return prefix + os.fsdecode(rest.partition(b"\0")[0]) if found else None
+
+
+def read_session_leader(pid: int, tag: str) -> TaggedProcess | None:
+    """Return a live, tagged process if it leads a session: a member, or one that a member has started."""
+    try:
+        if os.getsid(pid) != pid or (ticks := proc_stat.read_start_ticks(pid)) is None:
+            return None
+        command = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+    except (FileNotFoundError, PermissionError, ProcessLookupError):
+        return None
+    return TaggedProcess(
+        process=ProcessId(pid=pid, start_ticks=ticks),
+        environment_tag=tag,
+        rlimit_tag=_read_rlimit_tag(pid),
+        command=tuple(command),
+    )
+
+
+def _read_rlimit_tag(pid: int) -> int:
+    try:
+        return resource.prlimit(pid, _TAG_RLIMIT)[0]
+    except (PermissionError, ProcessLookupError):
+        return _UNKNOWN_RLIMIT_TAG

@@ -1,0 +1,119 @@
+"""Counters in a file that one process writes and others read. The writer has the file mapped into its memory.
+
+Counting needs no message, no lock, and one system call a second, so it is cheap enough for thousands of times a second.
+The file outlives the process, and the next one continues counting: counters never go back while the cluster runs. If
+the file was removed, or the disk was full, the process writes it again with all that it has counted.
+"""
+
+from __future__ import annotations
+
+import logging
+import mmap
+import os
+import struct
+import time
+from pathlib import Path
+
+from quaestor_actors.core.metrics.counter_files import COUNTER_FILE_SUFFIX, Buckets
+
+_DOUBLE = struct.Struct("d")
+_CHECK_INTERVAL_S = 1.0
+
+log = logging.getLogger(__name__)
+
+
+class CounterFile:
+    """Counters by index, from 0. They begin at 0. Only one process may write them, with one thread at a time."""
+
+    def __init__(self, path: Path | None) -> None:
+        """Continue with the counters in the file. Without a usable file, they exist in this process alone."""
+        self._path = path
+        self._inode: int | None = None
+        """The inode of the file in use; None: there is no usable file."""
+        self._has_failed = False
+        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
+        self._pages = self._map_file(mmap.PAGESIZE)
+
+    @property
+    def is_backed_by_file(self) -> bool:
+        """Whether the counters are in their file."""
+        return self._inode is not None
+
+    def add(self, index: int, amount: float = 1.0) -> None:
+        """Add to a counter."""
+        if time.monotonic() >= self._next_check_at:
+            self.restore_file_if_removed()
+        at = index * _DOUBLE.size
+        if at >= len(self._pages):
+            self._grow(at)
+        _DOUBLE.pack_into(self._pages, at, _DOUBLE.unpack_from(self._pages, at)[0] + amount)
+
+    def observe(self, buckets: Buckets, duration_s: float, *, base: int = 0) -> None:
+        """Add a duration to the histogram whose counters begin at `base`."""
+        self.add(base + buckets.find_slot(duration_s))
+        self.add(base + buckets.sum_slot, duration_s)
+
+    def restore_file_if_removed(self) -> None:
+        """Write the file again if it was removed. A process that seldom counts has to call this now and then."""
+        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
+        if self._path is not None and (self._inode is None or _read_inode(self._path) != self._inode):
+            self._reopen_with_size(len(self._pages))
+
+    def _grow(self, at: int) -> None:
+        self._reopen_with_size((at // mmap.PAGESIZE + 1) * mmap.PAGESIZE)
+
+    def _reopen_with_size(self, size: int) -> None:
+        before = bytes(self._pages)
+        self._pages.close()
+        self._pages = self._map_file(size)
+        self._pages[: len(before)] = before
+
+    def _map_file(self, size: int) -> mmap.mmap:
+        self._inode = None
+        if self._path is None:
+            return mmap.mmap(-1, size)
+        try:
+            descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        except OSError as error:
+            return self._fall_back_to_memory(error, size)
+        try:
+            size = max(size, os.fstat(descriptor).st_size // mmap.PAGESIZE * mmap.PAGESIZE)
+            # Reserve the space: on a full disk, writing to a mapped page would kill this process.
+            os.posix_fallocate(descriptor, 0, size)
+            pages = mmap.mmap(descriptor, size)
+            self._inode = os.fstat(descriptor).st_ino
+        except OSError as error:
+            return self._fall_back_to_memory(error, size)
+        finally:
+            os.close(descriptor)
+        self._has_failed = False
+        return pages
+
+    def _fall_back_to_memory(self, error: OSError, size: int) -> mmap.mmap:
+        if not self._has_failed:
+            log.error("the counters in %s are missing from the metrics: %s", self._path, error.strerror or error)
+        self._has_failed = True
+        return mmap.mmap(-1, size)
+
+
+def _read_inode(path: Path) -> int | None:
+    try:
+        return path.stat().st_ino
+    except OSError:
+        return None
+
+
+def read_counters(path: Path) -> tuple[float, ...]:
+    """Return the counters in a file, or none if it does not exist. Counters behind the last one are 0."""
+    try:
+        content = path.read_bytes()
+    except FileNotFoundError:
+        return ()
+    whole = len(content) // _DOUBLE.size * _DOUBLE.size
+    return tuple(number for (number,) in _DOUBLE.iter_unpack(content[:whole]))
+
+
+def remove_counter_files(directory: Path) -> None:
+    """Remove the counters of an earlier run of the cluster."""
+    for path in directory.glob(f"*{COUNTER_FILE_SUFFIX}"):
+        path.unlink(missing_ok=True)

@@ -1,0 +1,157 @@
+"""Locks by which a cluster's launcher and actor system are found when their runtime directory is gone.
+
+A process lock is a locked file in memory whose content names the directory. The kernel lists the lock with the pid of
+its process. The lock ends with the process, and no child inherits it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+from collections.abc import Container, Iterable, Iterator, Mapping
+from enum import StrEnum
+from pathlib import Path
+
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util import system_calls
+
+_PROC_LOCKS = Path("/proc/locks")
+_DELETED_LOCK_SUFFIX = "/launcher.lock (deleted)"
+"""The end of the link to the lock file of a launcher whose directory was removed.
+
+Launchers of version 0.1.0 hold no process lock.
+"""
+
+
+class ProcessRole(StrEnum):
+    """The role that the holder of a process lock has in its cluster."""
+
+    LAUNCHER = "launcher"
+    ACTOR_SYSTEM = "actors"
+    PEERS_DAEMON = "peers"
+
+
+class ProcessLock:
+    """The lock that announces this process's role and runtime directory."""
+
+    def __init__(self, role: ProcessRole, directory: Path) -> None:
+        """Create and hold the lock.
+
+        Args:
+            role: the role of this process.
+            directory: the cluster's runtime directory.
+        """
+        self._descriptor = _create_memory_file(f"quaestor-{role}")
+        if self._descriptor is not None:
+            os.write(self._descriptor, os.fsencode(directory.absolute()))
+            fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def release(self) -> None:
+        """Release the lock."""
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+
+
+def _create_memory_file(name: str) -> int | None:
+    """Return a new file in memory; None where that is impossible, as in some sandboxes."""
+    try:
+        return system_calls.memfd_create(name)
+    except OSError:
+        return None
+
+
+def find_lock_holders(role: ProcessRole) -> dict[Path, ProcessId]:
+    """Return the other processes of this user with a role, by the runtime directory of their cluster."""
+    wanted = f"/memfd:quaestor-{role} "
+    found = {}
+    locks = _read_locked_inodes()
+    for pid, file, target in _iter_open_files(locks):
+        if target.startswith(wanted) and _is_locked_file(locks[pid], file) and (content := _read_content(file)):
+            directory = Path(os.fsdecode(content))
+            if _is_same_directory(pid, directory) and (ticks := read_start_ticks(pid)) is not None:
+                found[directory] = ProcessId(pid=pid, start_ticks=ticks)
+    return found
+
+
+def find_lock_holder(role: ProcessRole, directory: Path) -> ProcessId | None:
+    """Return the other process with a role in the cluster of a runtime directory, or None."""
+    return find_lock_holders(role).get(directory.absolute())
+
+
+def find_launchers_without_lock(base: Path) -> dict[Path, int]:
+    """Return the pids of launchers without a process lock, by their removed directory below `base`."""
+    with_lock = {each.pid for each in find_lock_holders(ProcessRole.LAUNCHER).values()}
+    found = {}
+    for pid, _, target in _iter_open_files(_read_locked_inodes()):
+        # If its file system is gone, too, as after a logout, the path begins at the previous root of that.
+        lost = target.removesuffix(_DELETED_LOCK_SUFFIX) if target.endswith(_DELETED_LOCK_SUFFIX) else ""
+        directory = base.absolute() / Path(lost).name
+        if (
+            pid not in with_lock
+            and lost.count("/") > 1
+            and str(directory).endswith(lost)
+            and _is_same_directory(pid, directory)
+        ):
+            found[directory] = pid
+    return found
+
+
+def _iter_open_files(pids: Iterable[int]) -> Iterator[tuple[int, str, str]]:
+    """Yield the open files of processes: the pid, the path below /proc, and the target of that link."""
+    for pid in pids:
+        try:
+            files = [entry.path for entry in os.scandir(f"/proc/{pid}/fd")]
+        except OSError:
+            # The process has ended, or belongs to another user.
+            continue
+        for file in files:
+            # The process may close the file meanwhile.
+            with contextlib.suppress(OSError):
+                yield pid, file, os.readlink(file)  # noqa: PTH115 - Path takes several times as long
+
+
+def _is_locked_file(inodes: Container[int], file: str) -> bool:
+    """Return whether the process has locked a file, and not only opened another process's lock to read it."""
+    found = _read_device_and_inode(Path(file))
+    return found is not None and found[1] in inodes
+
+
+def _read_content(file: str) -> bytes:
+    try:
+        return Path(file).read_bytes()
+    except OSError:
+        return b""
+
+
+def _read_locked_inodes() -> Mapping[int, set[int]]:
+    """Return the inodes that each other process has locked for writing, by pid; see proc_locks(5)."""
+    try:
+        lines = _PROC_LOCKS.read_text(encoding="ascii").splitlines()
+    except OSError:
+        # Some sandboxes have no such list.
+        return {}
+    found: dict[int, set[int]] = {}
+    for each in (line.split() for line in lines):
+        # A process that waits for a lock has `->` in this column.
+        if each[1] == "POSIX" and each[3] == "WRITE" and (pid := int(each[4])) > 0 and pid != os.getpid():
+            found.setdefault(pid, set()).add(int(each[5].rpartition(":")[2]))
+    return found
+
+
+def _is_same_directory(pid: int, directory: Path) -> bool:
+    """Return whether a path leads another process to the same directory; in a container it may not."""
+    for each in (directory, *directory.parents):
+        here, there = _read_device_and_inode(each), _read_device_and_inode(Path(f"/proc/{pid}/root{each}"))
+        if here or there:
+            return here == there
+    return False
+
+
+def _read_device_and_inode(path: Path) -> tuple[int, int] | None:
+    try:
+        found = path.stat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino

@@ -1,0 +1,236 @@
+"""Chooses the configuration with which a launcher starts: that of the files, or else the one in force.
+
+Files that a running cluster would refuse do not replace its configuration at a restart or a reboot either.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
+from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
+from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_NAME
+from quaestor_actors.core.changes import unfinished_files
+from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
+from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, normalize_file_name
+from quaestor_actors.daemon.launcher.listening_ports import check_new_ports
+from quaestor_actors.errors import ConfigError, ConflictError, OperationError
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReading
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
+
+WRITER_WAIT_S = 30.0
+"""How long a launcher without a configuration in force waits for a file that is being written."""
+_POLL_INTERVAL_S = 0.2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StartConfiguration:
+    """The configuration with which a launcher starts."""
+
+    reading: ConfigurationReading
+    refusal: str = ""
+    """The reason why the configuration of the files was refused; empty: it is used."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LaunchCommand:
+    """The command that launches a cluster."""
+
+    read_configuration: Callable[..., ConfigurationReading]
+    """The function that reads the configuration, with the signature of `read_cluster`."""
+    directory: Path | None
+    """The configuration directory as the user has named it; None: the default locations."""
+    is_balancer: bool
+    """Whether the command runs only a balancer."""
+    writers: FileWriteDetector
+    warn: Callable[[str], None]
+
+    def choose_start_configuration(self, reader: ConfigurationReader) -> StartConfiguration:
+        """Return the configuration to start with.
+
+        Args:
+            reader: a reader that has begun a tolerant reading of the files.
+
+        Raises:
+            ConfigError: the files cannot be used, and no configuration of theirs is in force.
+            OperationError: likewise, and a file is still being written.
+        """
+        give_up_at = time.monotonic() + WRITER_WAIT_S
+        files, may_wait = _await_reading(reader), True
+        while True:
+            open_file = self._find_unfinished_file(files)
+            in_force = self._read_in_force(files, is_unfinished=open_file is not None)
+            if in_force is None and open_file is not None:
+                self._wait_for_writer(open_file, give_up_at)
+            elif in_force is None:
+                if isinstance(files, ConfigError):
+                    raise files
+                return StartConfiguration(reading=files)
+            elif open_file is not None:
+                return StartConfiguration(reading=in_force, refusal=unfinished_files.describe_open_file(open_file))
+            elif isinstance(files, ConfigError):
+                return StartConfiguration(reading=in_force, refusal=str(files))
+            elif refusal := self._find_refusal(files, in_force):
+                return StartConfiguration(reading=in_force, refusal=refusal)
+            elif may_wait and self._wait_for_removed_files(files, in_force):
+                may_wait = False
+            else:
+                return StartConfiguration(reading=files)
+            files = self._read_configuration(is_tolerant=True)
+
+    def _read_configuration(
+        self, *, is_tolerant: bool, previous: Configuration | None = None
+    ) -> ConfigurationReading | ConfigError:
+        return _await_reading(
+            ConfigurationReader(
+                partial(self.read_configuration, is_tolerant=is_tolerant, former=previous), self.directory
+            )
+        )
+
+    def _find_unfinished_file(self, files: ConfigurationReading | ConfigError) -> str | None:
+        read: Configuration | None = files.read if isinstance(files, ConfigError) else files.configuration
+        if read is None:
+            return None
+        self.writers.watch_files((*read.contents, *read.watched))
+        return self.writers.find_file_being_written(read.contents)
+
+    def _read_in_force(
+        self, files: ConfigurationReading | ConfigError, *, is_unfinished: bool
+    ) -> ConfigurationReading | None:
+        """Return the configuration in force that came from this directory; None: there is none, or the files have it.
+
+        Raises:
+            ConfigError: the files have errors, and the configuration in force may be usable in a moment.
+        """
+        place = self._find_config_directory()
+        is_complete = (
+            isinstance(files, ConfigurationReading) and not is_unfinished and files.configuration.folder == str(place)
+        )
+        for name in (
+            [files.spec.name] if isinstance(files, ConfigurationReading) and is_complete else self._list_clusters()
+        ):
+            known = _find_in_force(name)
+            if known is None or not _is_same_directory(known.folder, place):
+                continue
+            if isinstance(files, ConfigurationReading) and is_complete and known.is_equivalent_to(files.configuration):
+                return None
+            in_force = self._read_configuration(is_tolerant=True, previous=known)
+            if isinstance(in_force, ConfigurationReading) and in_force.spec.name == name:
+                return in_force
+            if isinstance(in_force, ConfigError) and isinstance(files, ConfigError) and str(in_force) != str(files):
+                if in_force.may_pass:
+                    self.warn(str(files))
+                    raise in_force
+                self.warn(f"the configuration in force of {name} cannot be used either:\n{in_force}")
+        return None
+
+    def _find_config_directory(self) -> Path:
+        """Return the directory that the user means, even if it or its files are missing."""
+        if self.directory is None:
+            return find_current_directory()
+        is_file = normalize_file_name(self.directory.name).endswith(".yml") and not paths.is_directory(self.directory)
+        return build_stable_path(self.directory.parent if is_file else self.directory)
+
+    def _list_clusters(self) -> list[str]:
+        """Return the clusters that this command may have launched, the one with the latest logs first."""
+        logs = runtime_directory.find_default_log_directory(os.environ, "any").parent
+        try:
+            names = bounded.read_with_timeout(logs, _list_by_last_write, logs)
+        except OSError:
+            # Then there is no history, and the command reports the errors of the files.
+            return []
+        return [name for name in names if bool(STANDALONE_BALANCER_NAME.fullmatch(name)) == self.is_balancer]
+
+    def _find_refusal(self, files: ConfigurationReading, in_force: ConfigurationReading) -> str:
+        """Return why the running cluster would have refused files without errors; empty: it would not."""
+        if self.directory is None and not _is_same_directory(files.configuration.folder, find_current_directory()):
+            # These are the files of the sample.
+            return (
+                f"{LOAD_BALANCER_FILE if self.is_balancer else CLUSTER_FILE}: not found in {find_current_directory()}"
+            )
+        if (emptied := unfinished_files.find_emptied_file(in_force.configuration, files.configuration)) is not None:
+            return unfinished_files.describe_emptied_file(emptied)
+        # A tolerant reading has a remark for each thing that this machine lacks.
+        strict = self._read_configuration(is_tolerant=False) if files.remarks else files
+        if isinstance(strict, ConfigError) and not (
+            strict.spec and has_no_new_missing_prerequisite(in_force.spec, strict.spec)
+        ):
+            return str(strict)
+        try:
+            check_new_ports(in_force.spec, files.spec)
+        except (ConflictError, OperationError) as error:
+            return str(error)
+        return ""
+
+    def _wait_for_writer(self, file: str, give_up_at: float) -> None:
+        self.warn(f"{file} is being written; waiting for its writer to close it")
+        while time.monotonic() < give_up_at:
+            time.sleep(_POLL_INTERVAL_S)
+            if not self.writers.is_open_for_writing(file):
+                return
+        raise OperationError(f"{file} is still being written after {WRITER_WAIT_S:g} s; start again when it is closed")
+
+    def _wait_for_removed_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> bool:
+        """Wait for files that may have been removed only a moment ago; return whether there are any."""
+        has_balancer = files.spec.balancer is not None
+        removed = unfinished_files.find_removed_files(
+            in_force.configuration, files.configuration, has_balancer=has_balancer
+        )
+        wait_s = unfinished_files.REMOVAL_WAIT_S - min(map(_find_least_absence_s, removed), default=float("inf"))
+        if wait_s <= 0:
+            return False
+        self.warn(f"{removed[0]} was removed; waiting {wait_s:.0f} s in case it is written again")
+        until = time.monotonic() + wait_s
+        while time.monotonic() < until and not all(map(paths.seems_to_exist, removed)):
+            time.sleep(_POLL_INTERVAL_S)
+        return True
+
+
+def _await_reading(reader: ConfigurationReader) -> ConfigurationReading | ConfigError:
+    try:
+        return reader.wait_for_result()
+    except ConfigError as error:
+        return error
+
+
+def _find_in_force(cluster: str) -> Configuration | None:
+    """Return the configuration in force of a cluster without a launcher, with its secrets; None: there is none."""
+    runtime = runtime_directory.find_base_directory(os.environ) / cluster
+    logs = runtime_directory.find_default_log_directory(os.environ, cluster)
+    entry = history.HistoryStore(logs / history.HISTORY_DIRECTORY_NAME, runtime=runtime).read().in_force
+    if entry is None or runtime_directory.find_launcher_pid(runtime) is not None:
+        return None
+    return kept_secrets.restore_secrets(
+        entry.configuration, runtime, kept_secrets.find_persistent_directory(os.environ, logs)
+    )
+
+
+def _list_by_last_write(logs: Path) -> list[str]:
+    written: dict[str, float] = {}
+    for file in logs.glob("*/*"):
+        # A running cluster rotates its logs.
+        with suppress(FileNotFoundError):
+            written[file.parent.name] = max(written.get(file.parent.name, 0.0), file.lstat().st_mtime)
+    return sorted(written, key=written.__getitem__, reverse=True)
+
+
+def _is_same_directory(known: str, place: Path) -> bool:
+    try:
+        return known == str(place) or paths.resolve_symlinks(known) == paths.resolve_symlinks(place)
+    except OSError:
+        return False
+
+
+def _find_least_absence_s(file: str) -> float:
+    """Return for how long a file has been missing at least: since the last change of its directory."""
+    for directory in Path(file).parents:
+        with suppress(OSError):
+            return max(0.0, time.time() - paths.stat(directory).st_ctime)
+    return 0.0

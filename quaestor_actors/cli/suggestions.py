@@ -1,0 +1,265 @@
+"""Suggests what to type in place of an unknown command or option.
+
+Operators know the words of supervisorctl, systemctl, docker, kubectl, pm2, circusctl and consul. A word with another
+meaning there must not lead to a command that does harm here.
+"""
+
+from __future__ import annotations
+
+import re
+import string
+from collections.abc import Collection, Iterable, Sequence
+
+import click
+
+_MUTATING_COMMANDS = frozenset(
+    {"apply", "chaos", "cluster", "down", "drain", "install-service", "load-balancer", "reload", "restart", "scale"}
+    | {"run-now", "shutdown", "start", "stop", "up"}
+)
+"""The commands that change what runs. They are only suggested for a very similar word."""
+
+_MIN_LENGTH_FOR_TWO_TYPOS = 6
+"""The shortest word for which two typos are tolerated. A shorter one could be any other word."""
+
+WORDS_BY_HINT = {
+    "`quaestor status` shows the members, and `quaestor explain MEMBER` all about one": (
+        "list show get info stat state st l slist jlist prettylist pid pids id port ports member processes process "
+        "units jobs container containers pods pod agent agents avail cluster-info clusters sysinfos numprocesses "
+        "numwatchers list-units list-unit-files list-jobs list-sockets listsockets node nodes"
+    ),
+    "`quaestor status` shows the members, and `quaestor hosts` the hosts": "members list-machines machines datacenters",
+    "`quaestor tree` shows the actors, and the members below their agents": "list-dependencies pstree dependencies",
+    "`quaestor cluster` runs a cluster, and with --detach in the background": (
+        "launch boot daemon daemonize resurrect compose foreground"
+    ),
+    "`quaestor init -- python server.py {Port}` writes a configuration, and `quaestor cluster` runs it": (
+        "run serve new create generate ecosystem setup"
+    ),
+    "`quaestor down` stops the cluster": "exit quit halt poweroff leave kill-server teardown",
+    "`quaestor stop MEMBER` stops a member, and `quaestor down` stops the cluster": (
+        "kill end terminate destroy abort term close"
+    ),
+    "change the configuration file: the cluster follows it, and `quaestor apply` waits for that": (
+        "update add remove rm delete del edit set unset multiset configure deploy patch replace label annotate taint "
+        "set-property daemon-reload daemon-reexec reloadconfig refresh rename options globaloptions "
+        "set-environment unset-environment import-environment env show-environment environment"
+    ),
+    "`quaestor rollback` restores a previous configuration, and `quaestor history` lists them": (
+        "revert undo revisions"
+    ),
+    "`quaestor start MEMBER` starts a member, or puts a drained one back": (
+        "undrain uncordon resume unpause continue thaw reset-failed retry unmask activate"
+    ),
+    "`quaestor drain MEMBER` takes a member out of discovery, and it stays up": "cordon pause suspend freeze maint",
+    "`quaestor stop MEMBER` stops a member until you start it": "mask deactivate",
+    "`quaestor restart MEMBER` restarts a member, and `quaestor restart AGENT --rolling` one after the other": (
+        "reboot bounce recycle rollout respawn try-restart condrestart reload-or-restart try-reload-or-restart "
+        "force-reload startorrestart startorreload startorgracefulreload graceful redeploy kickstart cycle"
+    ),
+    "`quaestor run-now JOB` runs a job at once, and `quaestor status` shows its next run": (
+        "trigger cron crontab timers list-timers schedule"
+    ),
+    "`quaestor scale AGENT N` changes the number of members": "replicas resize incr decr autoscale instances",
+    "there is no command for signals: `quaestor status` shows the pids for `kill`": "signal sendsignal hup usr1",
+    "members are plain processes of this machine: `quaestor status` shows their pids": (
+        "exec attach fg ssh shell sh enter console ipython debugger cp send port-forward nsenter"
+    ),
+    "`quaestor plan` shows what the configuration would change": "diff dry-run preview reread",
+    "`quaestor check` names the configuration files, and checks them": (
+        "validate verify lint test config conf configtest cat"
+    ),
+    "`quaestor top` watches the members": (
+        "monitor monit imonit sysmonit stats dstats htop profile metrics profile:mem profile:cpu"
+    ),
+    "`quaestor api --page` prints a link to the web page, and `quaestor top` watches the members in a terminal": (
+        "dashboard dash page web webui ui gui browser"
+    ),
+    "`quaestor status -w` keeps showing the members, and `quaestor events -f` each change": "watch follow listen",
+    "`quaestor logs MEMBER` shows the output of a member": "log output less maintail stdout stderr head",
+    "logs are rotated without a command: `logMaxMegabytes` sets their size": (
+        "clear flush logrotate reloadlogs reloadlogssilently rotate clean prune truncate"
+    ),
+    "`quaestor events` shows what has happened": "journal journalctl event audit changes",
+    "`quaestor explain MEMBER` shows the state of a member, the reason, and what to do": (
+        "inspect why reason detail details desc"
+    ),
+    "`quaestor status` shows which members fail, why, and what to do": (
+        "failed failing failures failure errors error problems problem issues is-failed wrong"
+    ),
+    "`quaestor wait MEMBER --timeout 0` exits with 0 if the member serves": (
+        "is-active is-running is-system-running ready"
+    ),
+    "`quaestor health HOST:PORT` asks a server whether it serves": "healthcheck health-check ping probe alive rtt",
+    "`quaestor install-service` writes a unit for systemd, and `systemctl enable` has it start at boot": (
+        "enable disable reenable is-enabled install uninstall startup unstartup systemd unit autostart save dump "
+        "preset service"
+    ),
+    "`quaestor discover SERVICE` asks the balancer where a service is": (
+        "lookup resolve find dig locate best endpoint endpoints where dns search expose proxy"
+    ),
+    "`quaestor registry list` shows the registered services": "services catalog registrations",
+    "the cluster registers its members itself; `quaestor registry remove SERVICE HOST:PORT` removes an old entry": (
+        "register deregister unregister force-leave"
+    ),
+    "`quaestor peers` shows groups of services and their leaders, and `quaestor peers hand-over GROUP` changes one": (
+        "leader leaders elect election promote failover switchover lock operator group groups"
+    ),
+    "hosts join by the same configuration: `quaestor hosts` shows them": "join connect link peering",
+    "`quaestor doctor` finds problems on this machine": (
+        "diagnose fix repair debug diag report troubleshoot rescue emergency certificate tls"
+    ),
+    "`quaestor version` shows the versions": "about whoami",
+    "`quaestor help` lists the commands, and `quaestor help COMMAND` explains one": "man usage examples commands",
+    "quaestor runs plain processes, so it has no images, volumes or networks": (
+        "build pull push image images rmi tag commit volume volumes network export import publish manifest builder "
+        "checkpoint context plugin stack swarm trust secret package"
+    ),
+    "the registry is in etcd, and `etcdctl` reads its keys": "kv put",
+    "`quaestor backup FILE` saves shared states and the records of jobs": "snapshot",
+    "commands need no authentication: they find your user's clusters on this machine": "login logout auth acl open",
+}
+"""The commands of other tools, by the hint that says what to type here."""
+
+_HINTS_BY_WORD = {word: instead for instead, words in WORDS_BY_HINT.items() for word in words.split()}
+
+_FOREIGN_OPTIONS = {
+    "--lines": "--tail --number --num --limit --count --last",
+    "--count": "--number --num --replicas --processes --instances --scale",
+    "-c": "--config --configuration --conf --config-file --file --directory --dir -f",
+    "-o json": "--json --format",
+    "-o wide": "--wide --verbose --long -v -l",
+    "--watch": "--follow -f",
+    "--follow": "--watch -w",
+    "--detach": "--daemon --daemonize --background --detached",
+    "--cluster": "--name --project --project-name --namespace --context",
+    "--rolling": "--graceful --one-by-one",
+    "--yes": "--force --assume-yes --no-confirm",
+    "--times": "--timestamps --timestamp --time -t",
+    "all": "--all -a",
+}
+"""The options of other tools, by the option that has the same purpose here."""
+
+_SHOW_ALL_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", "-l", "-la", "-al", "--all"})
+"""Arguments of `ps` and `ls` without a meaning here."""
+
+_EXTRA_ARGUMENT_HINTS = {
+    "down": "`quaestor stop MEMBER` stops a member",
+    "apply": "`quaestor restart AGENT --rolling` restarts the members of an agent one after the other",
+    "tree": "`quaestor status MEMBER` shows one member",
+    "schema": "--file names the kind of file",
+    **dict.fromkeys(
+        ("cluster", "load-balancer", "check", "plan", "doctor", "install-service", "chaos"),
+        "-c names the configuration directory",
+    ),
+}
+"""The hint for each command that takes no argument, if it gets one."""
+
+_CLUSTER_SUBCOMMANDS = {"start": "cluster", "run": "cluster", "up": "cluster", "stop": "down", "restart": "restart all"}
+"""The command to suggest for `quaestor cluster WORD`, the word order of docker and kubectl, if it is not WORD."""
+
+_CLICK_NUMBER_PHRASE = re.compile(r"valid (?:float|integer)(?: range)?")
+"""The pattern of click's names for a number in its error messages."""
+
+
+def suggest_command(word: str, commands: Iterable[str]) -> str:
+    """Return what to type in place of a word that is not a command.
+
+    Args:
+        word: the unknown word, in lower case.
+        commands: all words that are commands.
+    """
+    if word in _HINTS_BY_WORD:
+        return _HINTS_BY_WORD[word]
+    if re.fullmatch(r"[^/]+/\d+(@.+)?", word):
+        return "a command comes first, such as `quaestor explain MEMBER`"
+    known = set(commands)
+    typos = _generate_typos(word)
+    near = sorted(known & typos, key=lambda command: (command in _MUTATING_COMMANDS, command))
+    if not near and len(word) >= _MIN_LENGTH_FOR_TWO_TYPOS:
+        near = sorted(command for command in known - _MUTATING_COMMANDS if typos & _generate_typos(command))
+    if near:
+        return f"did you mean {' or '.join(f'`quaestor {command}`' for command in near)}?"
+    return "`quaestor help` lists all of them"
+
+
+def translate_arguments(word: str, arguments: list[str]) -> list[str]:
+    """Return the arguments of another tool's command as those of the same command here.
+
+    Args:
+        word: the other tool's command, such as `ps`.
+        arguments: such as `aux`, which shows all, as the command here does anyway.
+    """
+    if word in {"ps", "ls"}:
+        return [each for each in arguments if each not in _SHOW_ALL_ARGUMENTS]
+    if word == "tail":
+        return ["-f" if each == "-F" else re.sub(r"^-(\d+)$", r"-n\1", each) for each in arguments]
+    return arguments
+
+
+def suggest_option(option: str, known: Collection[str]) -> str:
+    """Return what to type in place of an option that a command does not have; empty if there is nothing alike.
+
+    Args:
+        option: `--tail`.
+        known: the options of the command, and `all` if it takes selectors.
+    """
+    same = [
+        ours
+        for ours, theirs in _FOREIGN_OPTIONS.items()
+        if ours.partition(" ")[0] in known and option in theirs.split()
+    ]
+    near = same
+    if not same and option.startswith("--"):
+        typos = _generate_typos(option)
+        near = sorted(each for each in known if each in typos or each.startswith(option))
+    return f"did you mean {' or '.join(f'`{each}`' for each in near)}?" if near else ""
+
+
+def with_hint(error: click.UsageError) -> click.UsageError:
+    """Return the error of a wrong command line, with what to type instead if that is known.
+
+    Click's own suggestions are left out: `--force` for `--file`, and `--no-wait` for `--wait`.
+    """
+    if error.ctx is None:
+        return error
+    parameters = error.ctx.command.get_params(error.ctx)
+    takes_selectors = any(each.name == "selectors" for each in parameters)
+    if isinstance(error, click.NoSuchOption):
+        known = [option for each in parameters if isinstance(each, click.Option) for option in each.opts]
+        what = f"there is no option {error.option_name!r}"
+        found = suggest_option(error.option_name, [*known, "all"] if takes_selectors else known)
+        if not found and error.ctx.parent is None:
+            found = "options follow the command, such as `quaestor status --cluster NAME`"
+    elif isinstance(error, click.MissingParameter):
+        what = error.format_message().removesuffix(".")
+        found = "`all` names every member" if takes_selectors else ""
+    elif "unexpected extra argument" in error.message:
+        what = error.message
+        found = _suggest_for_extra_arguments(error.ctx, what.partition("(")[2].rstrip(")").split())
+    elif isinstance(error, click.BadParameter):
+        what, found = _CLICK_NUMBER_PHRASE.sub("valid number", error.format_message()), ""
+    else:
+        return error
+    return click.UsageError(f"{what}: {found}" if found else what, error.ctx)
+
+
+def _suggest_for_extra_arguments(context: click.Context, words: Sequence[str]) -> str:
+    """Return what to type in place of a command with extra arguments; empty if that is not known."""
+    command, root = str(context.info_name), context.find_root()
+    if command == "cluster" and isinstance(root.command, click.Group):
+        meant = _CLUSTER_SUBCOMMANDS.get(words[0], words[0])
+        if meant in _CLUSTER_SUBCOMMANDS.values() or meant in root.command.list_commands(root):
+            return f"did you mean `quaestor {meant}`?"
+    return _EXTRA_ARGUMENT_HINTS.get(command, "")
+
+
+def _generate_typos(word: str) -> set[str]:
+    """Return all words that differ from a word by one character: a swapped, missing, additional or wrong one."""
+    parts = [(word[:at], word[at:]) for at in range(len(word) + 1)]
+    alphabet = f"{string.ascii_lowercase}-"
+    return {
+        *(left + right[1] + right[0] + right[2:] for left, right in parts if len(right) > 1),
+        *(left + right[1:] for left, right in parts if right),
+        *(left + char + right for left, right in parts for char in alphabet),
+        *(left + char + right[1:] for left, right in parts if right for char in alphabet),
+    }

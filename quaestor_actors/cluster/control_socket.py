@@ -1,0 +1,197 @@
+"""The control socket of the peers daemon: a Unix socket in its directory. Each message is a line of JSON.
+
+docs/peers-protocol.md has the messages. This module needs the standard library alone.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import struct
+from collections.abc import Iterator
+from typing import Any
+
+from quaestor_actors.util.peers_directory import DIRECTORY_VARIABLE, SOCKET_NAME, find_peers_directory
+
+__all__ = [
+    "DIRECTORY_VARIABLE",
+    "MAX_LINE_BYTES",
+    "SERVICE_VARIABLES",
+    "SOCKET_NAME",
+    "DaemonConnection",
+    "Message",
+    "ask_daemon",
+    "connect",
+    "encode_line",
+    "find_peers_directory",
+    "open_short_address",
+    "read_peer_credentials",
+]
+
+MAX_LINE_BYTES = 4_000_000
+"""The longest line that either side accepts."""
+
+SERVICE_VARIABLES = frozenset({"QUAESTOR_MEMBER", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"})
+"""The variables that would make a cluster or systemd take the daemon for a part of the starting service."""
+
+MAX_READ_BYTES = 262_144
+SEND_TIMEOUT_S = 2.0
+
+_MAX_SOCKET_PATH_BYTES = 107
+"""The maximum length of a Unix socket's path, in bytes: unix(7)."""
+_CREDENTIALS = struct.Struct("3i")
+
+Message = dict[str, Any]
+
+
+def encode_line(message: Message) -> bytes:
+    """Return a message as a line."""
+    return json.dumps(message, separators=(",", ":")).encode() + b"\n"
+
+
+class DaemonConnection:
+    """A connection between a process and the peers daemon."""
+
+    def __init__(self, connected_socket: socket.socket, pid: int) -> None:
+        """Take the socket, which `close` closes, and the pid to which SIGTERM must go to stop the daemon."""
+        self.pid = pid
+        self._socket = connected_socket
+        self._socket.settimeout(SEND_TIMEOUT_S)
+        self._receive_buffer = bytearray()
+
+    def fileno(self) -> int:
+        """Return the descriptor, for select and poll."""
+        return self._socket.fileno()
+
+    def send(self, message: Message) -> None:
+        """Send a message, as `send_line` does."""
+        self.send_line(encode_line(message))
+
+    def send_line(self, line: bytes) -> None:
+        """Send a line; nothing happens if the daemon has closed the connection, which the next read finds.
+
+        Raises:
+            OSError: the daemon hangs, or the connection broke.
+        """
+        # A daemon that refuses a connection closes it at once; the reason can still be read.
+        with contextlib.suppress(BrokenPipeError):
+            self._socket.sendall(line)
+
+    def read(self) -> bool:
+        """Read from a connection that is readable; return False if the daemon has closed it.
+
+        Raises:
+            OSError: the connection broke.
+        """
+        part = self._socket.recv(MAX_READ_BYTES)
+        self._receive_buffer += part
+        return bool(part)
+
+    def iter_messages(self) -> Iterator[Message]:
+        """Yield the whole messages that were read.
+
+        Raises:
+            ValueError: the daemon has sent anything else.
+        """
+        while (end := self._receive_buffer.find(b"\n")) >= 0:
+            line = bytes(self._receive_buffer[:end])
+            del self._receive_buffer[: end + 1]
+            message = json.loads(line)
+            if not isinstance(message, dict):
+                raise ValueError("the peers daemon has sent no object")  # noqa: TRY004 - like a line that is no JSON
+            yield message
+
+    def receive(self, timeout_s: float) -> Message | None:
+        """Wait for the next message; None: the daemon has closed the connection.
+
+        Raises:
+            TimeoutError: there was none within the time.
+            OSError: the connection broke.
+        """
+        self._socket.settimeout(timeout_s)
+        while (message := next(self.iter_messages(), None)) is None:
+            if not self.read():
+                return None
+        return message
+
+    def shutdown(self) -> None:
+        """Shut the socket down, which wakes a thread that waits for messages."""
+        with contextlib.suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._socket.close()
+
+
+def connect(directory: str) -> DaemonConnection:
+    """Connect to the daemon in a directory.
+
+    Raises:
+        FileNotFoundError: no daemon has run there.
+        ConnectionRefusedError: the daemon has ended.
+        BlockingIOError: the daemon hangs, and many wait for it.
+        PermissionError: the directory or the daemon belongs to another user.
+    """
+    connected_socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
+    connected_socket.settimeout(SEND_TIMEOUT_S)
+    try:
+        with open_short_address(directory, SOCKET_NAME) as address:
+            connected_socket.connect(address)
+    except BaseException:
+        connected_socket.close()
+        raise
+    pid, uid, _ = read_peer_credentials(connected_socket)
+    if uid not in {0, os.geteuid()}:
+        connected_socket.close()
+        raise PermissionError(f"the peers daemon in {directory} belongs to uid {uid}")
+    return DaemonConnection(connected_socket, pid)
+
+
+def ask_daemon(directory: str, question: Message, *, timeout_s: float = 5.0) -> Message | None:
+    """Ask the daemon in a directory one question, and return its answer; None: no daemon runs there.
+
+    Raises:
+        TimeoutError: it did not answer in time.
+        PermissionError: the directory or the daemon belongs to another user.
+    """
+    try:
+        connection = connect(directory)
+    except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
+        return None
+    try:
+        connection.send(question)
+        return connection.receive(timeout_s)
+    except ConnectionError:
+        return None
+    finally:
+        connection.close()
+
+
+def read_peer_credentials(connected_socket: socket.socket) -> tuple[int, int, int]:
+    """Return pid, uid and gid of the process at the other end, as they were when it connected or began to listen."""
+    found = connected_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    pid, uid, gid = _CREDENTIALS.unpack(found)
+    return pid, uid, gid
+
+
+class open_short_address:  # noqa: N801 - a context manager that reads like a function
+    """Gives an address for a Unix socket. If its path is too long, the address has a descriptor of its directory."""
+
+    def __init__(self, directory: str, name: str) -> None:
+        """Take the directory and the name of the socket."""
+        self._directory = directory
+        self._name = name
+        self._descriptor: int | None = None
+
+    def __enter__(self) -> str:
+        if len(os.fsencode(f"{self._directory}/{self._name}")) <= _MAX_SOCKET_PATH_BYTES:
+            return f"{self._directory}/{self._name}"
+        self._descriptor = os.open(self._directory, os.O_PATH | os.O_CLOEXEC)
+        return f"/proc/self/fd/{self._descriptor}/{self._name}"
+
+    def __exit__(self, *_: object) -> None:
+        if self._descriptor is not None:
+            os.close(self._descriptor)

@@ -1,0 +1,53 @@
+"""Encodes and decodes the content of messages between members: JSON, or bytes."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from typing import Any
+
+MAX_MESSAGE_BYTES = 1_000_000
+"""The maximum size of a message. Larger messages would delay the others."""
+
+
+def encode_content(message: Any) -> dict[str, str]:
+    """Return the fields for the content of a message.
+
+    Raises:
+        TypeError: it is no JSON.
+        ValueError: it is too large, or has numbers that JSON does not have.
+    """
+    if isinstance(message, bytes | bytearray | memoryview):
+        _check_size(len(message))
+        return {"bytes": b64encode(message).decode()}
+    text = encode_json(message, what="a message")
+    _check_size(len(text))
+    # As a text, because only the receiver needs to read it.
+    return {"body": text}
+
+
+def decode_content(fields: Mapping[str, Any]) -> Any:
+    """Return the content of a message."""
+    return b64decode(fields["bytes"]) if "bytes" in fields else json.loads(fields.get("body", "null"))
+
+
+def encode_json(value: Any, *, what: str) -> str:
+    """Return a value as JSON.
+
+    Raises:
+        TypeError: it is no JSON.
+        ValueError: it has numbers that JSON does not have.
+    """
+    try:
+        return json.dumps(value, allow_nan=False, separators=(",", ":"))
+    except (TypeError, ValueError, RecursionError) as error:
+        raise type(error)(f"{what} must be JSON: {error}") from None
+
+
+def _check_size(size: int) -> None:
+    if size > MAX_MESSAGE_BYTES:
+        raise ValueError(
+            f"the message has {size:,} bytes, and at most {MAX_MESSAGE_BYTES:,} are possible: send larger things in "
+            "parts, or store them elsewhere and name the place"
+        )

@@ -1,0 +1,65 @@
+"""Decides which agents may start members now, so that hundreds of agents do not start theirs at the same moment.
+
+Members that start share the CPUs. With too many of them, each takes long, and so does the supervisor. A member holds
+its start slot only for some seconds: after that it is slow for another reason, and must not hold up the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from types import MappingProxyType
+
+MAX_SLOT_HOLD_S = 5.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StartSlots:
+    """The starts of all agents in one process. Times are of the caller's monotonic clock."""
+
+    capacity: int
+    """The number of members that may start at the same time."""
+    start_times: Mapping[str, tuple[float, ...]] = field(default_factory=lambda: MappingProxyType({}))
+    """The start times of the members that do not serve yet, by agent."""
+    waiting_agents: tuple[str, ...] = ()
+    """The agents with members that wait for a start slot, in the order of their arrival."""
+
+
+def count_free_slots(slots: StartSlots, now: float) -> int:
+    """Return how many members may start now."""
+    return max(0, slots.capacity - len(_list_held_slot_times(slots, now)))
+
+
+def record_agent_starts(
+    slots: StartSlots, agent: str, start_times: tuple[float, ...], *, has_waiting_members: bool
+) -> StartSlots:
+    """Return the start slots with the current state of an agent.
+
+    Args:
+        slots: the start slots so far.
+        agent: the agent.
+        start_times: when its members began that do not serve yet.
+        has_waiting_members: whether other members of it wait for a start slot.
+    """
+    if slots.start_times.get(agent, ()) != start_times:
+        others = {name: each for name, each in slots.start_times.items() if name != agent}
+        slots = replace(slots, start_times=MappingProxyType({**others, agent: start_times} if start_times else others))
+    if has_waiting_members != (agent in slots.waiting_agents):
+        others_waiting = tuple(name for name in slots.waiting_agents if name != agent)
+        slots = replace(slots, waiting_agents=(*others_waiting, agent) if has_waiting_members else others_waiting)
+    return slots
+
+
+def select_next_agents(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
+    """Return the agents that may start members, and when; the caller asks again after any change."""
+    if not slots.waiting_agents:
+        return (), now
+    if count := count_free_slots(slots, now):
+        return slots.waiting_agents[:count], now
+    return slots.waiting_agents[:1], min(_list_held_slot_times(slots, now)) + MAX_SLOT_HOLD_S
+
+
+def _list_held_slot_times(slots: StartSlots, now: float) -> list[float]:
+    return [
+        began for start_times in slots.start_times.values() for began in start_times if began > now - MAX_SLOT_HOLD_S
+    ]

@@ -1,0 +1,59 @@
+"""Rolls a new configuration out host by host: which hosts get it, and which one is next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from quaestor_actors.core.hosts.selector import ALL_SELECTORS, match_spelling
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostRolloutPlan:
+    """The hosts that an operator has named."""
+
+    order: tuple[str, ...] = ()
+    """The hosts that get the configuration, in order."""
+    skipped_hosts: tuple[str, ...] = ()
+    """The hosts that `all` includes, but that cannot be reached."""
+    unreachable_hosts: tuple[str, ...] = ()
+    """The hosts that were named, but cannot be reached. If there are any, no host may change."""
+    unknown_hosts: tuple[str, ...] = ()
+
+
+def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> HostRolloutPlan:
+    """Return the hosts that get a configuration: those that an operator names, in that order, or all.
+
+    Among all hosts the operator's own one is first, and the others follow as the configuration lists them. A broken
+    configuration then fails where the operator can read files and logs, and goes no further. The others have no risk
+    until one host has served with it.
+
+    Args:
+        requested_hosts: names in any case, `all` or `*`.
+        hosts: all hosts in the order of the configuration, and whether each can be reached.
+        own: the host on which the operator works.
+    """
+    names = list(dict.fromkeys(match_spelling(name, hosts) for name in requested_hosts))
+    if any(name not in hosts and name.lower() in ALL_SELECTORS for name in names):
+        everyone = sorted(hosts, key=lambda name: name != own)
+        return HostRolloutPlan(
+            order=tuple(name for name in everyone if hosts[name]),
+            skipped_hosts=tuple(name for name in everyone if not hosts[name]),
+        )
+    return HostRolloutPlan(
+        order=tuple(name for name in names if hosts.get(name)),
+        unreachable_hosts=tuple(name for name in names if hosts.get(name) is False),
+        unknown_hosts=tuple(name for name in names if name not in hosts),
+    )
+
+
+def find_next_host(order: Iterable[str], errors: Mapping[str, str]) -> str | None:
+    """Return the next host to get the configuration; None: all have it, or one has failed.
+
+    Args:
+        order: the hosts that get it.
+        errors: for each host that was tried, why it has failed; empty: it has not.
+    """
+    if any(errors.values()):
+        return None
+    return next((host for host in order if host not in errors), None)

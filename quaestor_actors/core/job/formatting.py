@@ -1,0 +1,79 @@
+"""Describes runs and jobs in words: the reason of a job's member, and the event of a run."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.job.record import JobRun, JobRunOutcome
+
+if TYPE_CHECKING:
+    from quaestor_actors.core.job.record import JobHistory
+
+_MINUTE_S: Final = 60
+_HOUR_S: Final = 3600
+_OUTCOME_PHRASES: Final[dict[str, str]] = {
+    JobRunOutcome.UNKNOWN: "ended",
+    JobRunOutcome.SUCCEEDED: "succeeded",
+    JobRunOutcome.FAILED: "failed",
+}
+
+
+def format_duration(seconds: float) -> str:
+    """Return the duration of a run: `0.25 s`, `12 min 5 s`, `3 h 20 min`."""
+    if seconds < _MINUTE_S:
+        return f"{seconds:.2f} s" if seconds < 1 else f"{seconds:.1f} s"
+    whole = round(seconds)
+    if whole < _HOUR_S:
+        return f"{whole // _MINUTE_S} min {whole % _MINUTE_S} s"
+    return f"{whole // _HOUR_S} h {whole % _HOUR_S // _MINUTE_S} min"
+
+
+def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
+    """Return a run in one line: `run 7 failed after 2.1 s: exited with code 3 (last output: no space)`."""
+    if run.outcome == JobRunOutcome.RUNNING:
+        return f"run {run.number}, {run.reason}"
+    phrase = _OUTCOME_PHRASES.get(run.outcome, f"was {run.outcome}")
+    took = "" if run.duration_s is None else f" after {format_duration(run.duration_s)}"
+    why = "" if run.outcome == JobRunOutcome.SUCCEEDED else f": {run.reason}"
+    output = f" (last output: {run.output})" if with_output and run.output not in run.reason else ""
+    return f"run {run.number} {phrase}{took}{why}{output}"
+
+
+def describe_idle_job(record: JobHistory, next_run: str) -> str:
+    """Return the reason of a job that does not run now.
+
+    Args:
+        record: the record of the job.
+        next_run: the next time of its schedule, for people; empty: there is none.
+    """
+    if record.due is not None or record.current_run is not None:
+        coming = "a run is about to start"
+    elif record.paused:
+        coming = f"{record.paused}: no run until `quaestor start`"
+    else:
+        coming = f"next run at {next_run}" if next_run else "runs with `quaestor run-now`"
+    # A failure matters until a run succeeds, whatever was skipped or stopped since.
+    last = record.verdict if record.verdict is not None and record.verdict.has_failed else None
+    if last is not None:
+        return f"{summarize_run(last)}; {coming}"
+    ended = [run for run in record.runs if run.outcome not in {JobRunOutcome.SKIPPED, JobRunOutcome.RUNNING}]
+    return f"{coming}; {summarize_run(ended[-1], with_output=False)}" if ended else coming
+
+
+def build_run_event(run: JobRun, member_id: str, *, at: float, pid: int | None) -> Event:
+    """Return the event of a run that has begun or ended."""
+    has_run = run.duration_s is not None or run.outcome in {JobRunOutcome.FAILED, JobRunOutcome.UNKNOWN}
+    return Event(
+        at=at,
+        kind=EventKind.MEMBER,
+        subject=member_id,
+        before=JobRunOutcome.RUNNING.value if has_run else None,
+        after=run.outcome,
+        reason=summarize_run(run),
+        pid=pid if run.outcome == JobRunOutcome.RUNNING else None,
+        failed=True if run.has_failed else None,
+        run=run.number,
+        exit_code=run.exit_code,
+        duration_s=None if run.duration_s is None else round(run.duration_s, 3),
+    )

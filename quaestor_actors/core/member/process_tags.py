@@ -1,0 +1,98 @@
+"""Tells the processes of members from the processes that members have started.
+
+Each member has an environment tag. Everything that it starts inherits that tag: Jupyter's kernels, Airflow's tasks,
+programs under `setsid`. Such a process may have a session of its own, and may outlive the member. So each member also
+has an rlimit tag, a number that names the member's own process. Its children inherit the rlimit tag, too, but in them
+it names another process.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from quaestor_actors.core.process_id import ProcessId
+
+_PID_BITS = 22
+"""The number of bits that any pid fits in; see proc_sys_kernel(5), pid_max."""
+
+
+def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
+    """Return the rlimit tag of a member's process."""
+    return zlib.crc32(environment_tag.encode(errors="replace")) << _PID_BITS | pid
+
+
+def is_tag_of_process(rlimit_tag: int, pid: int) -> bool:
+    """Return whether an rlimit tag names this process."""
+    return rlimit_tag & ((1 << _PID_BITS) - 1) == pid
+
+
+def matches_environment_tag(rlimit_tag: int, environment_tag: str) -> bool:
+    """Return whether an rlimit tag is that of the process with this environment tag, or was inherited from it."""
+    return rlimit_tag >> _PID_BITS == compute_rlimit_tag(0, environment_tag) >> _PID_BITS
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaggedProcess:
+    """A live process that leads a session and has a member's environment tag."""
+
+    process: ProcessId
+    environment_tag: str
+    """The environment tag, which ends with the member's name, incarnation and port."""
+    rlimit_tag: int
+    """The rlimit tag; any number if the process has none, as when an older version has started the member."""
+    command: tuple[bytes, ...]
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the rlimit tag names this process."""
+        return self.rlimit_tag == compute_rlimit_tag(self.process.pid, self.environment_tag)
+
+    @property
+    def has_rlimit_tag(self) -> bool:
+        """Whether the process has an rlimit tag, its own or an inherited one, that matches its environment tag."""
+        return matches_environment_tag(self.rlimit_tag, self.environment_tag)
+
+
+def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedProcess]:
+    """Return the processes that a supervisor has started, the oldest first.
+
+    If no process with an environment tag has an rlimit tag, the oldest one counts as the member. There is one
+    exception: a later process of that member runs another program. Then the member has ended, and this process is one
+    that it left behind.
+    """
+    by_age = sorted(processes, key=lambda each: (each.process.start_ticks, each.process.pid))
+    rlimit_tagged = {each.environment_tag for each in by_age if each.has_rlimit_tag}
+    oldest: dict[str, TaggedProcess] = {}
+    for each in by_age:
+        oldest.setdefault(each.environment_tag, each)
+    started = [
+        each
+        for each in by_age
+        if each.is_member or (each.environment_tag not in rlimit_tagged and oldest[each.environment_tag] is each)
+    ]
+    latest = {_get_member_key(each): each for each in started}
+    return [
+        each
+        for each in started
+        if each.is_member or _normalize_command(each) == _normalize_command(latest[_get_member_key(each)])
+    ]
+
+
+def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
+    """Return the agent and the member in an environment tag, which may contain spaces; empty if it is not ours."""
+    # The agent's state file, the member, its incarnation and its port.
+    parts = re.fullmatch(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", environment_tag, re.DOTALL)
+    return (parts[1], parts[2]) if parts else ("", "")
+
+
+def _get_member_key(each: TaggedProcess) -> str:
+    return each.environment_tag.rsplit(" ", 2)[0]
+
+
+def _normalize_command(each: TaggedProcess) -> list[bytes]:
+    """Return the command without the port, which may change with each start."""
+    port = each.environment_tag.rpartition(" ")[2].encode()
+    return [argument.replace(port, b"{Port}") for argument in each.command]

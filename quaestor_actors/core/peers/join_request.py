@@ -1,0 +1,259 @@
+"""Reads the message with which a process joins a group."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from quaestor_actors.core.location import ClientTls, Location, join_address
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.errors import OperationError
+
+MIN_LEASE_S = 2.0
+"""The shortest lease in seconds. etcd grants no shorter one with its usual election timeout."""
+MAX_LEASE_S = 3600.0
+MAX_METADATA_BYTES = 65_536
+"""The size limit of a member's metadata. Every peers daemon holds that of all members in memory."""
+MAX_METADATA_DEPTH = 50
+"""The deepest nesting of objects and lists that the metadata may have."""
+MAX_SERVICES = 40
+"""The most services that one member may have. A change of all of them must fit into one transaction."""
+MAX_NAME_BYTES = 512
+ETCD_PORT = 2379
+DEFAULT_PORT = 7170
+"""The port at which a peers daemon listens for the daemons of other hosts."""
+MAX_HOSTS = 9
+"""The most hosts of one etcd. Each write waits for a majority, so more are slower, and hardly safer."""
+_HIGHEST_PORT = 65535
+_ENDPOINT = re.compile(r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?")
+_TYPE_DESCRIPTIONS = {
+    str: "a text",
+    bool: "true or false",
+    int: "a whole number",
+    float: "a number",
+    list: "a list",
+    dict: "an object",
+}
+
+
+class UnusableMessageError(OperationError):
+    """A message of a service cannot be used; the text names the field and the reason."""
+
+
+Address = tuple[str, int]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EtcdHostAddresses:
+    """The addresses of the hosts that run one etcd together."""
+
+    addresses: tuple[Address, ...]
+    own_address: Address | None = None
+    """The address of the service's own host; None: the one that this machine has."""
+
+    @property
+    def names(self) -> frozenset[str]:
+        """All addresses as texts."""
+        return frozenset(join_address(*each) for each in self.addresses)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JoinRequest:
+    """The request of a process to join a group."""
+
+    group: str
+    identifier: str = ""
+    """The name of the member in the group; empty: the daemon chooses one."""
+    host: str = ""
+    """The member's address; empty: the address of its machine, as others reach it."""
+    port: int = 0
+    metadata: Mapping[str, Any] = field(default_factory=dict)
+    standby: bool = False
+    votes: bool = True
+    services: tuple[Location, ...] = ()
+    """The locations at which the member serves. An empty host stands for the member's host."""
+    store: StoreSpec | None = None
+    """The etcd to use; None: that of the member's cluster, or else that of the daemon."""
+    hosts: EtcdHostAddresses | None = None
+    """The hosts that run an etcd for this group; None: there are none."""
+    cookie_file: str = ""
+    """The file with the secret that all hosts of the group share; empty: there is none."""
+    lease_s: float = 5.0
+    environment_tag: str = ""
+    """The environment tag of a process that a cluster supervises; empty: no cluster does."""
+
+
+def parse_join_request(document: Mapping[str, Any]) -> JoinRequest:
+    """Return the request that a message describes.
+
+    Raises:
+        UnusableMessageError: a field is missing, unknown values or too large.
+    """
+    lease_s = _read_field(document, "lease_s", float, 5.0)
+    if not MIN_LEASE_S <= lease_s <= MAX_LEASE_S:
+        raise UnusableMessageError(f"lease_s is {lease_s:g}; it must be from {MIN_LEASE_S:g} to {MAX_LEASE_S:g}")
+    etcd = _read_field(document, "etcd", dict, None)
+    hosts = _read_field(document, "hosts", dict, None)
+    cookie_file = _read_field(document, "cookie_file", str, "")
+    if hosts is not None and etcd is not None:
+        raise UnusableMessageError("there are both etcd and hosts: with hosts, these keep an etcd themselves")
+    if hosts is not None and not cookie_file:
+        raise UnusableMessageError(
+            "hosts need a cookie_file, or anybody who reaches their ports could take part: write one with "
+            "(umask 077; head -c 32 /dev/urandom > cookie), and copy it to all hosts"
+        )
+    return JoinRequest(
+        group=_read_name_field(document, "group", is_needed=True),
+        identifier=_read_name_field(document, "identifier"),
+        host=_read_name_field(document, "host"),
+        port=_read_port_field(document, "port", 0),
+        metadata=validate_metadata(document.get("metadata")),
+        standby=_read_field(document, "standby", bool, False),  # noqa: FBT003 - a default
+        votes=_read_field(document, "leader", bool, True),  # noqa: FBT003 - a default
+        services=_parse_services(_read_field(document, "serves", list, [])),
+        store=None if etcd is None else replace(_parse_store(etcd), lease_ttl_s=float(lease_s)),
+        hosts=None if hosts is None else _parse_hosts(hosts),
+        cookie_file=cookie_file,
+        lease_s=float(lease_s),
+        environment_tag=_read_field(document, "member", str, ""),
+    )
+
+
+def validate_metadata(given: object) -> Mapping[str, Any]:
+    """Check the metadata of a message and return it. None counts as empty metadata.
+
+    Raises:
+        UnusableMessageError: it is no object, or too large.
+    """
+    if given is None:
+        return {}
+    if not isinstance(given, dict):
+        raise UnusableMessageError("metadata must be a JSON object")
+    if _exceeds_depth(given, MAX_METADATA_DEPTH):
+        raise UnusableMessageError(f"metadata has more than {MAX_METADATA_DEPTH} objects or lists within each other")
+    try:
+        size = len(json.dumps(given, allow_nan=False))
+    except ValueError as error:
+        raise UnusableMessageError(
+            "metadata has a number that is infinite or none at all, which JSON does not know"
+        ) from error
+    if size > MAX_METADATA_BYTES:
+        raise UnusableMessageError(
+            f"metadata has {size:,} bytes, and at most {MAX_METADATA_BYTES:,} are possible: every host keeps it in "
+            "memory; store larger things elsewhere, and name the place here"
+        )
+    return given
+
+
+def _exceeds_depth(value: object, levels: int) -> bool:
+    if not isinstance(value, dict | list):
+        return False
+    return levels == 0 or any(
+        _exceeds_depth(each, levels - 1) for each in (value.values() if isinstance(value, dict) else value)
+    )
+
+
+def _parse_services(given: list[Any]) -> tuple[Location, ...]:
+    if len(given) > MAX_SERVICES:
+        raise UnusableMessageError(f"serves has {len(given)} services, and at most {MAX_SERVICES} are possible")
+    if not all(isinstance(each, dict) for each in given):
+        raise UnusableMessageError('serves must be a list of objects such as {"service": "Greeter", "port": 5161}')
+    return tuple(
+        Location(
+            scope=_read_name_field(each, "scope"),
+            service_name=_read_name_field(each, "service", is_needed=True),
+            host_name=_read_name_field(each, "host"),
+            port=_read_port_field(each, "port", None),
+            use_tls=_read_field(each, "tls", bool, False),  # noqa: FBT003 - a default
+        )
+        for each in given
+    )
+
+
+def _parse_store(given: Mapping[str, Any]) -> StoreSpec:
+    endpoints = _read_field(given, "endpoints", list, [])
+    if not endpoints or not all(isinstance(each, str) for each in endpoints):
+        raise UnusableMessageError('etcd.endpoints must be a list such as ["a1:2379"]')
+    files = {name: _read_field(given, name, str, None) for name in ("ca", "cert", "key")}
+    if (files["cert"] is None) != (files["key"] is None):
+        raise UnusableMessageError("etcd.cert and etcd.key belong together: name both files, or none")
+    encrypted = {each.startswith("https://") for each in endpoints}
+    if len(encrypted) > 1:
+        raise UnusableMessageError("etcd.endpoints has some with https:// and others without: write all of them alike")
+    return StoreSpec(
+        endpoints=tuple(map(_parse_endpoint, endpoints)),
+        use_tls=any(files.values()) or True in encrypted,
+        tls=ClientTls(
+            ca_certificate_file=files["ca"], client_certificate=files["cert"], client_private_key_file=files["key"]
+        ),
+        user=_read_field(given, "user", str, None),
+        password_file=_read_field(given, "password_file", str, None),
+    )
+
+
+def _parse_hosts(given: Mapping[str, Any]) -> EtcdHostAddresses:
+    addresses = _read_field(given, "addresses", list, [])
+    if not addresses or not all(isinstance(each, str) for each in addresses):
+        raise UnusableMessageError('hosts must be a list such as ["10.0.0.7", "10.0.0.8", "10.0.0.9"]')
+    found = tuple(sorted(_parse_address(each, place="hosts", port=DEFAULT_PORT) for each in addresses))
+    if twice := next((join_address(*each) for each in found if found.count(each) > 1), ""):
+        raise UnusableMessageError(f"hosts has {twice} twice: name each host once")
+    if len(found) > MAX_HOSTS:
+        raise UnusableMessageError(
+            f"there are {len(found)} hosts, and at most {MAX_HOSTS} can keep an etcd: choose three or five of them, "
+            "and name their etcd in `etcd` elsewhere"
+        )
+    this = _read_field(given, "this", str, None)
+    own = None if this is None else _parse_address(this, place="this_host", port=DEFAULT_PORT)
+    if own is not None and own not in found:
+        raise UnusableMessageError(f"this_host is {join_address(*own)}, which is not among the hosts")
+    return EtcdHostAddresses(addresses=found, own_address=own)
+
+
+def _parse_endpoint(text: str) -> Address:
+    return _parse_address(text, place="etcd.endpoints", port=ETCD_PORT)
+
+
+def _parse_address(text: str, *, place: str, port: int) -> Address:
+    """Return host and port of a text that may leave out the port."""
+    plain = text.strip().removeprefix("http://").removeprefix("https://").rstrip("/")
+    found = _ENDPOINT.fullmatch(plain)
+    port = int(found["port"] or port) if found else 0
+    if found is None or not 0 < port <= _HIGHEST_PORT:
+        raise UnusableMessageError(f"{place} has {text!r}; write HOST:PORT, and an IPv6 address in brackets")
+    return found["name"] or found["address"], port
+
+
+def _read_name_field(document: Mapping[str, Any], field_: str, *, is_needed: bool = False) -> str:
+    found: str = _read_field(document, field_, str, "")
+    if is_needed and not found:
+        raise UnusableMessageError(f"{field_} is missing")
+    if len(found.encode(errors="replace")) > MAX_NAME_BYTES:
+        raise UnusableMessageError(f"{field_} is longer than {MAX_NAME_BYTES} bytes")
+    if not found.isprintable():
+        raise UnusableMessageError(f"{field_} has characters that cannot be shown: {found[:50]!r}")
+    return found
+
+
+def _read_port_field(document: Mapping[str, Any], field_: str, default: int | None) -> int:
+    found = _read_field(document, field_, int, default)
+    if found is None:
+        raise UnusableMessageError(f"{field_} is missing")
+    if not isinstance(found, int) or not (0 if default == 0 else 1) <= found <= _HIGHEST_PORT:
+        raise UnusableMessageError(f"{field_} is {found}; it must be the number of a port")
+    return found
+
+
+def _read_field(document: Mapping[str, Any], field_: str, kind: type, default: Any) -> Any:
+    """Return the value of a field, or `default` if the field is missing or null."""
+    found = document.get(field_)
+    if found is None:
+        return default
+    # In Python, true and false are numbers, too.
+    if isinstance(found, bool) is not (kind is bool) or not isinstance(found, int | float if kind is float else kind):
+        description = _TYPE_DESCRIPTIONS[type(found)] if isinstance(found, dict | list) else json.dumps(found)[:80]
+        raise UnusableMessageError(f"{field_} is {description}; it must be {_TYPE_DESCRIPTIONS[kind]}")
+    return found

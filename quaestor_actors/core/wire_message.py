@@ -1,0 +1,94 @@
+"""The base of all messages between hosts, which may run different versions.
+
+A message, and each part of it, travels as its class and its fields by name. A receiver of another version ignores
+fields that it does not know, and uses the defaults of missing ones. docs/design.md has the rules that follow from
+this.
+"""
+
+from __future__ import annotations
+
+from dataclasses import MISSING, dataclass, fields, is_dataclass
+from typing import Any, TypeGuard
+
+PROTOCOL_CAPABILITY = "Quaestor Protocol"
+"""The name of the capability that holds the oldest and the newest message version of an actor system."""
+
+OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 1, 3
+"""The oldest and the newest message version that this code understands.
+
+Every change but a new field with a default increases the newest one.
+"""
+
+SUPPORTED_PROTOCOL_VERSIONS = (OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WireMessage:
+    """The base of messages between hosts, and of their parts."""
+
+    def __reduce__(self) -> tuple[Any, tuple[type[WireMessage], dict[str, Any]]]:
+        """Return the fields by name. Without this, pickle stores only their values for a dataclass with slots."""
+        return rebuild_message, (type(self), {field.name: getattr(self, field.name) for field in fields(self)})
+
+
+def rebuild_message(kind: type[WireMessage], received_fields: dict[str, Any]) -> WireMessage:
+    """Rebuild an object from another host. Every message version refers to this function by its name on the wire.
+
+    Args:
+        kind: its class.
+        received_fields: its fields by name, as the other host has sent them.
+
+    Raises:
+        TypeError: a required field is missing.
+    """
+    known = {field.name for field in fields(kind)}
+    return kind(**{name: value for name, value in received_fields.items() if name in known})
+
+
+def fill_missing_fields(part: object) -> None:
+    """Set the defaults of the fields that the sender lacks, in a received non-`WireMessage` and its parts.
+
+    Such an object travels as its values alone, so the last fields stay unset if an earlier version has sent it.
+    """
+    if isinstance(part, tuple):
+        for each in part:
+            fill_missing_fields(each)
+    elif is_dataclass(part):
+        for field in fields(part):
+            if hasattr(part, field.name):
+                fill_missing_fields(getattr(part, field.name))
+            else:
+                default = field.default if field.default_factory is MISSING else field.default_factory()
+                object.__setattr__(part, field.name, default)
+
+
+def explain_version_mismatch(versions: object) -> str:
+    """Return the reason why this host cannot exchange messages with another one; empty if it can.
+
+    Args:
+        versions: the value of the other host's capability. A host without it understands only version 1.
+    """
+    oldest, newest = versions if _is_version_range(versions) else (1, 1)
+    if oldest <= NEWEST_PROTOCOL_VERSION and newest >= OLDEST_PROTOCOL_VERSION:
+        return ""
+    return (
+        f"speaks {_describe_versions(oldest, newest)} of the messages between hosts, "
+        f"this one {_format_version_range(OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION)}"
+    )
+
+
+def find_newest_version(versions: object) -> int:
+    """Return the newest message version that a host understands, by its capability."""
+    return versions[1] if _is_version_range(versions) else OLDEST_PROTOCOL_VERSION
+
+
+def _is_version_range(value: object) -> TypeGuard[tuple[int, int]]:
+    return isinstance(value, tuple) and len(value) == 2 and all(isinstance(number, int) for number in value)  # noqa: PLR2004 - from and to
+
+
+def _describe_versions(oldest: int, newest: int) -> str:
+    return f"version {newest}" if oldest == newest else f"versions {_format_version_range(oldest, newest)}"
+
+
+def _format_version_range(oldest: int, newest: int) -> str:
+    return str(newest) if oldest == newest else f"{oldest} to {newest}"

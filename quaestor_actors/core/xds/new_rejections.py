@@ -1,0 +1,71 @@
+"""Selects the new rejections. A client repeats one with each version, and many clients may be alike."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+
+from quaestor_actors.core.location import split_address
+from quaestor_actors.core.xds.clients import Rejection, XdsClient, XdsRejected
+
+FORGET_AFTER_S = 600.0
+"""The seconds without a repetition after which a rejection counts as new again."""
+MAX_KNOWN_REJECTIONS = 1000
+MAX_REPORTS_PER_PERIOD = 20
+"""The most new rejections in one period. Reasons may vary, and must not crowd out all other events."""
+REPORT_PERIOD_S = 60.0
+
+RejectionKey = tuple[str, str, Rejection]
+"""The machine of a client, its node id, and what it rejects. A client that connects again is still the same."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KnownRejections:
+    """The rejections that were reported to the operator already."""
+
+    last_seen_at: Mapping[RejectionKey, float] = field(default_factory=dict)
+    """The time at which each rejection last came, the latest ones at the end."""
+    report_times: tuple[float, ...] = ()
+    """The times of the latest reports of new rejections."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NewRejection:
+    """A rejection that an operator does not know yet."""
+
+    client: XdsClient
+    other_client_count: int
+    """The number of other clients that have rejected the same at the same time."""
+    rejection: Rejection
+
+
+def select_new_rejections(
+    known: KnownRejections, rejected: Iterable[XdsRejected], now: float
+) -> tuple[KnownRejections, list[NewRejection]]:
+    """Return the updated known rejections, and the new ones among those that have come together.
+
+    Args:
+        known: from the last call.
+        rejected: the rejections.
+        now: seconds of a monotonic clock.
+    """
+    last = {key: at for key, at in known.last_seen_at.items() if at > now - FORGET_AFTER_S}
+    report_times = [at for at in known.report_times if at > now - REPORT_PERIOD_S]
+    new: dict[Rejection, list[XdsClient]] = {}
+    for each in rejected:
+        key = (split_address(each.client.address)[0], each.client.node_id, each.rejection)
+        if last.pop(key, None) is None:
+            if each.rejection not in new and len(report_times) + len(new) >= MAX_REPORTS_PER_PERIOD:
+                # It counts as new when it comes again.
+                continue
+            new.setdefault(each.rejection, []).append(each.client)
+        last[key] = now
+    new_rejections = [
+        NewRejection(client=clients[0], other_client_count=len(clients) - 1, rejection=rejection)
+        for rejection, clients in new.items()
+    ]
+    kept = dict(islice(last.items(), max(0, len(last) - MAX_KNOWN_REJECTIONS), None))
+    return KnownRejections(
+        last_seen_at=kept, report_times=(*report_times, *(now for _ in new_rejections))
+    ), new_rejections

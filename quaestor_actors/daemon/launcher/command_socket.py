@@ -1,0 +1,121 @@
+"""The socket on which a launcher takes commands of its user, and the process that it forks for them.
+
+A launcher has imported most of what a command needs. With the first command it forks a process that runs this one and
+those that follow, and that ends after a while without any. So the launcher neither waits for a command nor grows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import socket
+import struct
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from quaestor_actors.util import system_calls
+
+LISTEN_BACKLOG = 64
+"""The number of commands that may wait for the forked process; further ones run in their own processes."""
+_CREDENTIALS = struct.Struct("3i")
+"""The pid, user and group of a peer; see unix(7)."""
+
+ServeCommands = Callable[[socket.socket, socket.socket], None]
+"""A function that serves a first connection and then those of a listening socket; it returns when idle."""
+
+
+class CommandSocket:
+    """The control socket on which a launcher accepts commands, in its cluster's runtime directory."""
+
+    def __init__(self, path: Path | None = None, serve: ServeCommands | None = None) -> None:
+        """Store the path; the socket is not opened yet.
+
+        Args:
+            path: the path of the socket; None: it is never opened, and each command runs in its own process.
+            serve: called in the forked process.
+        """
+        self._path = path
+        self._serve = serve
+        self._listener: socket.socket | None = None
+        self._file_id: tuple[int, int] | None = None
+        """The device and inode of the socket's file."""
+        self._pidfd: int | None = None
+        """The pidfd of the process that runs commands. While it lives, that process accepts the connections."""
+
+    @property
+    def fds(self) -> tuple[int, ...]:
+        """The descriptors that are readable when a command has come, or when the process has ended."""
+        if self._pidfd is not None:
+            return (self._pidfd,)
+        return () if self._listener is None else (self._listener.fileno(),)
+
+    def ensure_listening(self) -> None:
+        """Listen, also after the socket's file was removed. If that is impossible, commands run by themselves."""
+        if self._path is None or (self._listener is not None and _read_file_id(self._path) == self._file_id):
+            return
+        self.close()
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        try:
+            self._path.unlink(missing_ok=True)
+            # The path itself may be too long for an address.
+            directory = os.open(self._path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                listener.bind(f"/proc/self/fd/{directory}/{self._path.name}")
+            finally:
+                os.close(directory)
+            self._path.chmod(0o600)
+            listener.listen(LISTEN_BACKLOG)
+            listener.setblocking(False)  # noqa: FBT003 - positional only
+        except OSError:
+            listener.close()
+            return
+        self._listener, self._file_id = listener, _read_file_id(self._path)
+
+    def handle_readable(self, ready: Iterable[int]) -> None:
+        """Fork a process for a command that has come, or record that this process has ended."""
+        if self._pidfd is not None:
+            if self._pidfd in ready:
+                os.close(self._pidfd)
+                self._pidfd = None
+        elif self._listener is not None and self._listener.fileno() in ready:
+            # The process gets this connection, so each fork needs a command.
+            with contextlib.suppress(OSError):
+                connection, _ = self._listener.accept()
+                with connection:
+                    if is_from_same_user(connection):
+                        self._pidfd = system_calls.pidfd_open(self._fork_command_server(self._listener, connection))
+
+    def _fork_command_server(self, listener: socket.socket, connection: socket.socket) -> int:
+        pid = os.fork()
+        if pid or self._serve is None:
+            return pid
+        try:
+            # Objects of the launcher are not finalized here: their descriptors get other meanings.
+            gc.freeze()
+            self._serve(listener, connection)
+        finally:
+            os._exit(0)
+
+    def close(self) -> None:
+        """Accept no more commands. Running commands continue."""
+        if self._path is None or self._listener is None:
+            return
+        if _read_file_id(self._path) == self._file_id:
+            self._path.unlink(missing_ok=True)
+        self._listener.close()
+        self._listener = None
+
+
+def is_from_same_user(connection: socket.socket) -> bool:
+    """Return whether a connection comes from a process of this user."""
+    _, user, _ = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+    return bool(user == os.geteuid())
+
+
+def _read_file_id(path: Path) -> tuple[int, int] | None:
+    try:
+        found = path.lstat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino

@@ -1,0 +1,191 @@
+"""Configuration changes that an operator requests from any host: each is read first, and then put on trial."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from quaestor_actors.actors.messages.configuration import ConfigurationWanted
+from quaestor_actors.adapters.records import configuration_files
+from quaestor_actors.core.configuration import (
+    CLUSTER_FILE,
+    LOAD_BALANCER_FILE,
+    Configuration,
+    matches_glob,
+    normalize_file_name,
+)
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.changes import ChangeRequest
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.errors import OperationError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.directory_names import read_symlinks
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadedRequest:
+    """A request whose configuration has been read."""
+
+    request_message: ConfigurationWanted
+    change_request: ChangeRequest
+    spec: ClusterSpec | None = None
+    """The specification that was read; None if it cannot be used."""
+    refusal: str = ""
+    """The readable reason why the configuration cannot be used."""
+    files: Mapping[Path, bytes] = field(default_factory=dict)
+    """The contents of the files that have come from another host, by path."""
+
+    def write_files(self) -> str:
+        """Write the files from the other host; return an error if that fails, else an empty text."""
+        try:
+            if self.files:
+                bounded.write_with_timeout(
+                    next(iter(self.files)).parent, configuration_files.write_configuration_files, self.files
+                )
+        except OperationError as error:
+            return str(error)
+        return ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _PendingRequestRead:
+    request_message: ConfigurationWanted
+    change_request: ChangeRequest
+    watch: ConfigurationWatcher
+    files: Mapping[Path, bytes] = field(default_factory=dict)
+    """The files to write if the configuration can be used."""
+
+
+class RequestedChanges:
+    """The requests whose configurations are being read. Each is read separately, so none disturbs another."""
+
+    def __init__(self, source: ConfigurationSource | None, print_line: Callable[[str], None]) -> None:
+        """Create the object without any requests.
+
+        Args:
+            source: the cluster's files; None: there are none.
+            print_line: gets a line for the user.
+        """
+        self._source = source
+        self._print_line = print_line
+        self._pending_reads: list[_PendingRequestRead] = []
+
+    @property
+    def fds(self) -> tuple[int, ...]:
+        """The descriptors that are readable as soon as `collect_loaded_requests` has a request."""
+        return tuple(fd for reading in self._pending_reads for fd in reading.watch.fds)
+
+    def begin_read(
+        self, request_message: ConfigurationWanted, change_request: ChangeRequest, previous: Configuration | None
+    ) -> None:
+        """Begin to read the configuration of a request.
+
+        Args:
+            request_message: the request.
+            change_request: who has requested it and how, for the history.
+            previous: the configuration of the history that it names; None: it wants the current or new files.
+
+        Raises:
+            OperationError: it cannot be read.
+        """
+        if self._source is None:
+            raise OperationError("this cluster was started from Python, and has no configuration files")
+        request = request_message.request
+        own = self._source.files
+        files = bounded.read_with_timeout(own[0], _merge_carried_files, request.files, own) if request.files else {}
+        if files:
+            directory = self._source.files[0].parent
+            contents = {str(file): content for file, content in files.items()}
+            previous = Configuration(files=contents, folder=str(directory), links=read_symlinks(directory))
+        watch = ConfigurationWatcher(self._source, _discard_line if request.only_plans else self._print_line)
+        if not watch.begin_read(f"{change_request.how} by {change_request.by}", previous):
+            raise OperationError(watch.refusal)
+        self._pending_reads.append(
+            _PendingRequestRead(
+                request_message=request_message, change_request=change_request, watch=watch, files=files
+            )
+        )
+
+    def collect_loaded_requests(self, get_running_spec: Callable[[], ClusterSpec]) -> Iterator[LoadedRequest]:
+        """Yield the requests whose configurations have been read.
+
+        Args:
+            get_running_spec: returns the current specification, which each request may change.
+        """
+        for reading in [each for each in self._pending_reads if each.watch.is_read_finished()]:
+            self._pending_reads.remove(reading)
+            spec = reading.watch.finish_read(get_running_spec())
+            refusal = reading.watch.refusal if spec is None else ""
+            if reading.files and spec is not None and spec.origin is not None:
+                refusal = _check_carried_files(reading.files, spec.origin)
+            spec = None if refusal else spec
+            yield LoadedRequest(
+                request_message=reading.request_message,
+                change_request=reading.change_request,
+                spec=spec,
+                refusal=refusal,
+                files=reading.files,
+            )
+
+    def cancel_reads(self) -> None:
+        """Cancel all pending reads."""
+        for reading in self._pending_reads:
+            reading.watch.cancel()
+        self._pending_reads.clear()
+
+
+def _merge_carried_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> dict[Path, bytes]:
+    """Return the contents of this host's files after the carried ones have been written, the leading file first.
+
+    Args:
+        carried: the files from another host, by name; none: the result is empty.
+        own: the files of this host, the leading one first; some may not exist.
+
+    Raises:
+        OperationError: a name is not that of a configuration file.
+    """
+    if not carried:
+        return {}
+    contents = {
+        normalize_file_name(name): content
+        for name, content in carried
+        if normalize_file_name(name) in _TRANSFERABLE_FILES
+    }
+    included = {name: content for name, content in carried if normalize_file_name(name) not in _TRANSFERABLE_FILES}
+    there = {normalize_file_name(file.name): file for file in reversed(own) if file.exists()}
+    invalid_names = [name for name in included if name.startswith("/") or {"", ".", ".."} & {*name.split("/")}]
+    if invalid_names or normalize_file_name(own[0].name) not in _TRANSFERABLE_FILES:
+        raise OperationError(_describe_unsupported_file((*invalid_names, own[0].name)[0]))
+    places = {
+        name: there.get(name, own[0].parent / name) for name in _TRANSFERABLE_FILES if name in contents or name in there
+    }
+    try:
+        placed = {file: contents[name] if name in contents else file.read_bytes() for name, file in places.items()}
+    except OSError as error:
+        raise OperationError(f"{error.filename} cannot be read: {error.strerror}") from error
+    return placed | {own[0].parent / name: content for name, content in included.items()}
+
+
+def _check_carried_files(placed: Mapping[Path, bytes], read: Configuration) -> str:
+    """Return an error if the files give this host another configuration than the sender has, else an empty text."""
+    for name, path in read.paths_by_name.items():
+        if name != path and Path(path) not in placed:
+            # It may have the agents that somebody needs here, so only a person removes it.
+            return f"it includes {path}, which the carried files lack; remove it there, or add it to them"
+        if normalize_file_name(name) not in _TRANSFERABLE_FILES and not any(
+            matches_glob(path, pattern) for pattern in read.watched
+        ):
+            return _describe_unsupported_file(name)
+    return ""
+
+
+def _describe_unsupported_file(name: str) -> str:
+    return f"only {', '.join(_TRANSFERABLE_FILES)} and the files that they include come from another host, not {name}"
+
+
+_TRANSFERABLE_FILES = (CLUSTER_FILE, LOAD_BALANCER_FILE)
+
+
+def _discard_line(_line: str) -> None:
+    """Discard a line for the user, because a plan changes nothing."""

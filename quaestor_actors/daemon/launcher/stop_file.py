@@ -1,0 +1,64 @@
+"""The state file that tells `quaestor down` how to stop members, also those that outlive their cluster."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from quaestor_actors.core.spec import AgentSpec
+
+FILE_NAME = "stops.json"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StopRecord:
+    """The settings for stopping the members of one agent."""
+
+    signal: str = "SIGTERM"
+    """The stop signal."""
+    within_s: float = 45.0
+    """The seconds from the stop signal to SIGKILL. The default is that of a cluster."""
+    rank: int = 0
+    """The position in the stop order. Agents with a lower rank stop first."""
+    ends_with_cluster: bool = False
+
+
+def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: float) -> bytes:
+    """Return the content of the state file for these agents.
+
+    Args:
+        agents: the agents of a cluster.
+        shutdown_deadline_s: the cluster's time from the signal to SIGKILL, for agents that have none of their own.
+    """
+    # A command that only reads the state file starts faster without these imports.
+    from quaestor_actors.core.spec import ShutdownAction  # noqa: PLC0415 - see above
+    from quaestor_actors.core.tree.cluster_agents import compute_stop_ranks  # noqa: PLC0415 - see above
+
+    agents = [agent for agent in agents if not agent.is_builtin_balancer]
+    ranks = compute_stop_ranks(agents)
+    records = {
+        agent.agent_type: asdict(
+            StopRecord(
+                signal=agent.stop.signal,
+                within_s=shutdown_deadline_s if agent.stop.deadline_s is None else agent.stop.deadline_s,
+                rank=ranks[agent.agent_type],
+                ends_with_cluster=agent.shutdown_action is ShutdownAction.KILL,
+            )
+        )
+        for agent in agents
+    }
+    return json.dumps(records).encode()
+
+
+def read_stop_records(directory: Path) -> dict[str, StopRecord]:
+    """Return the stop records in a cluster's runtime directory by agent; an earlier version has left none."""
+    try:
+        document = json.loads((directory / FILE_NAME).read_text(encoding="utf-8"))
+        return {str(agent): StopRecord(**record) for agent, record in document.items()}
+    except (OSError, ValueError, TypeError, AttributeError):
+        return {}

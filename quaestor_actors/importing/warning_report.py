@@ -1,0 +1,28 @@
+"""Formats the warnings of an import."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from quaestor_actors.config.yaml.report import escape_unprintable
+from quaestor_actors.importing.agents import ImportResult, TranslationWarning
+from quaestor_actors.importing.source import Origin
+
+
+def format_warning_locations(file: str, warnings: Sequence[TranslationWarning]) -> str:
+    """Return the lines and settings that one file's warnings concern: `web.conf:3,9 stdout_logfile`."""
+    lines = ",".join(dict.fromkeys(str(warning.origin.line) for warning in warnings if warning.origin.line))
+    settings = ", ".join(dict.fromkeys(warning.setting for warning in warnings))
+    return escape_unprintable(f"{file}:{lines} {settings}" if lines else f"{file} {settings}".rstrip())
+
+
+def format_warning_report(result: ImportResult) -> Iterator[str]:
+    """Yield the lines for a terminal: each reason once, and below it the settings that it concerns."""
+    reasons: dict[str, dict[Path, list[TranslationWarning]]] = {}
+    for warning in sorted({*result.warnings, *(warning for agent in result.agents for warning in agent.warnings)}):
+        reasons.setdefault(warning.reason, {}).setdefault(warning.origin.file, []).append(warning)
+    for reason, files in reasons.items():
+        yield f"- {escape_unprintable(reason)}"
+        yield from (f"    {format_warning_locations(Origin(file).name, warnings)}" for file, warnings in files.items())
+    yield from (f"- {difference}" for difference in result.differences)

@@ -1,0 +1,204 @@
+"""Plans and carries out the restore of a backup into a running cluster, or into the etcd of groups."""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.operator import CommandRequest
+from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.adapters.machine.user_name import find_user_name
+from quaestor_actors.cluster import Cluster, ClusterError
+from quaestor_actors.cluster.join_request import ETCD_VARIABLE
+from quaestor_actors.core.backup import changes, elections
+from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.job.record import JobHistory, format_job_record, restore_record
+from quaestor_actors.core.peers.group import RESTORE_CANDIDATE
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
+from quaestor_actors.operations.queries.backup import list_floating_members, list_members
+from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_cluster_etcd, list_daemon_etcds
+from quaestor_actors.operations.queries.hosts import ask_hosts, explain_unreachable_host, fetch_host_views
+from quaestor_actors.operations.views.backup import RestorePlan
+
+REQUESTER = "a restore"
+MAX_RECORDS_PER_REQUEST = 100
+"""The number of job records in one request. They must fit a message."""
+POLL_INTERVAL_S = 0.1
+INCOMPLETE_MESSAGE = "the restore is incomplete: run it again"
+SPACE_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one group with --group"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreTarget:
+    """The cluster and the etcd into which a backup is restored."""
+
+    cluster: Path | None
+    """The runtime directory; None: only groups are restored."""
+    etcd: BackupEtcd | None
+    """The etcd to restore into; None: only jobs are restored."""
+
+
+@contextmanager
+def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[RestoreTarget]:
+    """Yield the cluster's etcd, or else the one in which the backup's groups have members.
+
+    Without members, this process joins the etcd that a program without settings would join, if that may be the right
+    one. So groups can be restored before they start.
+
+    Raises:
+        NotRunningError: the etcd of the groups is not known.
+        ConflictError: the groups use several etcds, or the peers daemon knows no restores.
+        OperationError: the peers daemon does not start.
+    """
+    etcds = list_daemon_etcds()
+    etcd = None if cluster is None else find_cluster_etcd(cluster, etcds)
+    with ExitStack() as stack:
+        if etcd is None and (backup.groups or cluster is None):
+            found = [each for each in etcds.values() if each.groups & backup.groups]
+            if len(found) > 1:
+                raise ConflictError("the backup's groups now use several etcds: restore each one with --group")
+            etcd = found[0] if found else _join_default_etcd(backup, stack)
+        if etcd is not None and etcd.old_daemon_pid:
+            raise ConflictError(
+                "the peers daemon runs since before the upgrade, and would hand out low tokens after a restore: end it "
+                f"with `kill {etcd.old_daemon_pid}`; the next one starts at once"
+            )
+        yield RestoreTarget(cluster=cluster, etcd=etcd)
+
+
+def _join_default_etcd(backup: Backup, stack: ExitStack) -> BackupEtcd:
+    if not backup.is_local and not os.environ.get(ETCD_VARIABLE):
+        groups = ", ".join(sorted(backup.groups)) or "a group"
+        raise NotRunningError(
+            f"no member of {groups} runs here, so its etcd is not known: start one, or name the etcd in {ETCD_VARIABLE}"
+        )
+    try:
+        stack.enter_context(Cluster(RESTORE_CANDIDATE, leader=False))
+    except ClusterError as error:
+        raise OperationError(str(error)) from error
+    return next(each for each in list_daemon_etcds().values() if RESTORE_CANDIDATE in each.groups)
+
+
+def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
+    """Return what a restore would change now.
+
+    Raises:
+        ConflictError: this host is not listed, a one-off step runs whose result would be lost, or etcd lacks the space.
+        StoreError: etcd refuses, or does not answer.
+    """
+    hosts = {} if target.cluster is None else fetch_host_views(target.cluster)
+    plan = RestorePlan() if target.cluster is None else _plan_cluster_restore(backup, hosts, target.etcd)
+    if (etcd := target.etcd) is None:
+        return plan
+    # A cluster without etcd needs no gRPC.
+    from quaestor_actors.adapters.etcd.backup import read_snapshot
+
+    stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
+    here = next((name for name, host in hosts.items() if host.state == "here"), "")
+    if here and stored.hosts and here not in stored.hosts:
+        listed = ", ".join(sorted(stored.hosts))
+        raise ConflictError(f"another host's configuration does not list {here}: restore the backup on one of {listed}")
+    if running := sorted(stored.running_steps):
+        raise ConflictError(f"the one-off step {', '.join(running)} runs: restore the backup when it has ended")
+    if (space := etcd.read_space()) and (
+        space_problem := changes.describe_space_shortage(backup, stored.values, space)
+    ):
+        raise ConflictError(f"{space_problem}: {SPACE_REMEDY}; nothing was restored")
+    # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
+    jobs = {*stored.jobs, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
+    claimed = {f"{slot.agent}/{slot.number}" for slot in stored.claims if slot.agent not in jobs}
+    return replace(
+        plan,
+        other_started_members=tuple(sorted(claimed - plan.restarted_members.keys())),
+        etcd_name=etcd.name,
+        value_changes=changes.count_changes(backup, stored.values),
+        leaders=elections.find_leaders(stored.groups),
+    )
+
+
+def _plan_cluster_restore(backup: Backup, hosts: Mapping[str, HostView], etcd: BackupEtcd | None) -> RestorePlan:
+    members = list_members({name: host for name, host in hosts.items() if host.is_current})
+    on_hosts = [name for name, each, floats in members if each.job is not None and not floats]
+    # A floating job may be between two hosts, where it has a place and no member.
+    services = {each.member for _, each, _ in members if each.job is None}
+    floating = {JobName(member.rpartition("/")[0]) for member in list_floating_members(hosts) - services}
+    restored = {name.agent for name in (*on_hosts, *floating)}
+    return RestorePlan(
+        jobs=changes.assign_records(backup.jobs, on_hosts),
+        floating_jobs=changes.assign_records(backup.jobs, sorted(floating)),
+        steps=tuple(backup.steps) if etcd is not None and etcd.cluster else (),
+        restarted_members={
+            each.member: each.pid for _, each, floats in members if floats and each.pid and each.job is None
+        },
+        unknown_jobs=tuple(sorted({name.agent for name in backup.jobs} - restored)),
+        silent_hosts=tuple(explain_unreachable_host(host) for host in hosts.values() if not host.is_current),
+    )
+
+
+def restore_backup(backup: Backup, target: RestoreTarget, plan: RestorePlan) -> None:
+    """Restore a backup.
+
+    Raises:
+        OperationError: it has failed; the message says whether anything has changed.
+    """
+    if target.etcd is not None:
+        _restore_etcd(backup, target.etcd, plan)
+    if target.cluster is None:
+        return
+    try:
+        for request in _build_job_requests(plan.jobs):
+            if not ask_hosts(target.cluster, request)[1]:
+                raise OperationError(f"{', '.join(request)} does not answer")
+    except QuaestorError as error:
+        raise OperationError(f"{error}; {INCOMPLETE_MESSAGE}") from error
+
+
+def _restore_etcd(backup: Backup, etcd: BackupEtcd, plan: RestorePlan) -> None:
+    # A cluster without etcd needs no gRPC.
+    from quaestor_actors.adapters.etcd.restore import BackupRestorer
+
+    restore = BackupRestorer(backup, by=f"{find_user_name()}@{socket.gethostname()}")
+    jobs = {name.agent: restore_record(record, JobHistory()) for name, record in plan.floating_jobs.items()}
+    try:
+        etcd.run_with_store(lambda store: restore.run(store, etcd.cluster, jobs))
+    except QuaestorError as error:
+        raise OperationError(
+            f"{error}; {INCOMPLETE_MESSAGE if restore.has_begun else 'nothing was restored'}"
+        ) from error
+
+
+def _build_job_requests(jobs: Mapping[JobName, JobHistory]) -> Iterator[dict[str, CommandRequest]]:
+    """Yield the commands that pause or resume jobs, and carry their records; each with its host."""
+    by_command: dict[tuple[str, MemberCommand], list[tuple[str, str]]] = {}
+    for name, record in jobs.items():
+        command = MemberCommand.STOP if record.paused else MemberCommand.START
+        by_command.setdefault((name.host, command), []).append((name.agent, format_job_record(record)))
+    for (host, command), found in by_command.items():
+        for at in range(0, len(found), MAX_RECORDS_PER_REQUEST):
+            records = tuple(found[at : at + MAX_RECORDS_PER_REQUEST])
+            members = tuple(f"{agent}/1" for agent, _ in records)
+            yield {
+                host: CommandRequest(request_id="", command=command, selectors=members, by=REQUESTER, records=records)
+            }
+
+
+def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: float) -> list[str]:
+    """Wait until jobs are paused as in the backup, and no process has an old token; return the members that are not."""
+    give_up_at = time.monotonic() + timeout_s
+    while True:
+        late = []
+        hosts = {name: host for name, host in fetch_host_views(directory).items() if host.is_current}
+        for name, each, floats in list_members(hosts):
+            record = plan.floating_jobs.get(JobName(name.agent)) if floats else plan.jobs.get(name)
+            is_behind = record is not None and each.job is not None and each.job.paused != bool(record.paused)
+            if is_behind or (each.pid is not None and plan.restarted_members.get(each.member) == each.pid):
+                late.append(str(name))
+        if not late or time.monotonic() > give_up_at:
+            return late
+        time.sleep(POLL_INTERVAL_S)

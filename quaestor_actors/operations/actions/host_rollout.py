@@ -1,0 +1,238 @@
+"""Rolls a new configuration out to one host or several: fetches their plans, and requests the confirmed change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
+from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
+from quaestor_actors.core.changes.confirmation import compute_plan_digest, explain_digest_mismatch, split_digest
+from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN, ConfigurationOutcome
+from quaestor_actors.core.changes.plan import CANARY_SUBJECT, ChangePlan
+from quaestor_actors.core.changes.verdict import try_parse_canary
+from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions.first_release import send_to_first_release
+from quaestor_actors.operations.queries.hosts import (
+    THIS_HOST,
+    ask_hosts,
+    explain_unreachable_host,
+    fetch_host_views,
+    read_own_host_name,
+)
+from quaestor_actors.operations.waiting.goals import build_plan_goals
+from quaestor_actors.operations.waiting.outcome import (
+    FAILED_RESULTS,
+    RequestedChange,
+    WantedConfiguration,
+    explain_late_canary,
+)
+from quaestor_actors.operations.waiting.polling import fetch_affected_hosts
+
+READ_TIMEOUT_S = 35.0
+"""The seconds within which a launcher reads its configuration, or gives up."""
+MAX_ATTEMPTS = 3
+"""How often a host gets the request, while its digest changes and the confirmation still holds."""
+
+
+class ConfigurationRefusedError(ConflictError):
+    """A host cannot use the configuration."""
+
+
+class OutdatedPlanError(ConflictError):
+    """The plan is no longer the confirmed one."""
+
+    def __init__(self, plans: Mapping[str, ChangePlan], host: str, reason: str) -> None:
+        """Take the current plans by host, the host whose plan differs, and the cause."""
+        super().__init__(f"the plan{f' of {host}' if host else ''} has changed: {reason}")
+        self.plans = plans
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostRollout:
+    """The rollout of a configuration to one host after the other."""
+
+    directory: Path
+    """The cluster's runtime directory on this host."""
+    request: ConfigurationRequest
+    """The request that each host gets."""
+    host_order: tuple[str, ...] = (THIS_HOST,)
+    """The hosts that get the request, in order."""
+    skipped_hosts: tuple[str, ...] = ()
+    """The hosts that are skipped, each with the reason."""
+    read_spec: Callable[[], ClusterSpec] | None = None
+    """The function that reads the files for a launcher of 0.1.0; None: the launcher is of a later version."""
+
+
+def begin_host_rollout(directory: Path, host_names: str, request: ConfigurationRequest) -> HostRollout:
+    """Return a rollout to the hosts that an operator has named.
+
+    Args:
+        directory: the cluster's runtime directory on this host.
+        host_names: the hosts with commas between them, or `all`.
+        request: the request for each host.
+
+    Raises:
+        ConflictError: there is no such host.
+        OperationError: a named host cannot be reached.
+    """
+    own = read_own_host_name(directory)
+    if not own:
+        raise ConflictError(f"the cluster {directory.name!r} has no other hosts; name none")
+    hosts = fetch_host_views(directory)
+    chosen = plan_host_rollout(host_names.split(","), {name: host.is_current for name, host in hosts.items()}, own=own)
+    if chosen.unknown_hosts:
+        raise ConflictError(f"there is no host {chosen.unknown_hosts[0]!r}; the hosts are {', '.join(hosts)}")
+    if chosen.unreachable_hosts:
+        raise OperationError(f"{explain_unreachable_host(hosts[chosen.unreachable_hosts[0]])}; nothing was done")
+    return HostRollout(
+        directory=directory,
+        host_order=chosen.order,
+        skipped_hosts=tuple(explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts),
+        request=replace(request, by=f"{request.by} on {own}"),
+    )
+
+
+def fetch_plans(rollout: HostRollout) -> dict[str, ChangePlan]:
+    """Return the changes that each host of a rollout would make.
+
+    Raises:
+        ConfigurationRefusedError: a host cannot use the configuration.
+    """
+    replies = _send_request(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
+    if THIS_HOST in replies and replies[THIS_HOST].refusal:
+        raise ConfigurationRefusedError(f"{replies[THIS_HOST].refusal}\nnothing was done")
+    if found := [f"{host}: {reply.refusal}" for host, reply in replies.items() if reply.refusal]:
+        raise ConfigurationRefusedError("\n".join([*found, "nothing was done on any host"]))
+    return {host: reply.plan or ChangePlan() for host, reply in replies.items()}
+
+
+def check_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: str) -> None:
+    """Check that the digest of an earlier plan confirms the current plans of a rollout.
+
+    Raises:
+        OutdatedPlanError: the digest does not match.
+    """
+    if rollout.request.canary:
+        # `plan` shows the whole change, of which a canary is a part. That plan is the later one here, so the launcher
+        # refuses the canary's own digest if something has changed between the two.
+        plans = fetch_plans(replace(rollout, request=replace(rollout.request, canary="")))
+    digests = split_digest(digest)
+    if len(digests) != len(plans):
+        raise OutdatedPlanError(plans, "", f"it was made for {len(digests)} hosts, and there are {len(plans)}")
+    for (host, plan), confirmed in zip(plans.items(), digests, strict=True):
+        if reason := explain_digest_mismatch(plan, confirmed):
+            raise OutdatedPlanError(plans, host, reason)
+
+
+def change_host(
+    rollout: HostRollout, host: str, confirmed_plan: ChangePlan, command: str, *, is_binding: bool = True
+) -> RequestedChange:
+    """Ask one host of a rollout to change its configuration, and return the change for which to wait.
+
+    Args:
+        rollout: the rollout.
+        host: the host to change now.
+        confirmed_plan: the plan that was displayed for this host.
+        command: `apply` or `rollback`.
+        is_binding: an operator has confirmed the plan, so no other one may run.
+
+    Raises:
+        ConfigurationRefusedError: the host cannot use the configuration.
+        OutdatedPlanError: its plan has changed meanwhile.
+        ConflictError: a canary comes too late.
+    """
+    # A launcher of an earlier version checks no digest. And a canary must know whether the change has begun meanwhile.
+    plan = (
+        _refresh_plan(rollout, host, confirmed_plan)
+        if is_binding and (rollout.request.canary or not confirmed_plan.digest)
+        else confirmed_plan
+    )
+    for _ in range(MAX_ATTEMPTS):
+        before = fetch_affected_hosts(rollout.directory, has_others=bool(host))[host].tree
+        _check_canary(rollout.request, plan, before)
+        reply = _send_request(rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else ""))[
+            host
+        ]
+        if not reply.is_outdated:
+            break
+        plan = _refresh_plan(rollout, host, confirmed_plan)
+    else:
+        raise OutdatedPlanError({host: plan}, host, f"it was another one at each of {MAX_ATTEMPTS} attempts")
+    if reply.refusal:
+        raise ConfigurationRefusedError(reply.refusal)
+    return RequestedChange(
+        title=f"{command} on {host}" if host else command,
+        host=host,
+        goals=() if before is None else build_plan_goals(plan, ClusterSpec(name=before.cluster), before, host=host),
+        configuration=_build_wanted_configuration(rollout.request, plan, before, reply.number),
+    )
+
+
+def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -> ChangePlan:
+    """Return the current plan of a host, if the confirmation of the displayed plan still holds for it."""
+    reply = _send_request(rollout, (host,), replace(rollout.request, only_plans=True))[host]
+    if reply.refusal or reply.plan is None:
+        raise ConfigurationRefusedError(reply.refusal)
+    if reason := explain_digest_mismatch(reply.plan, compute_plan_digest(confirmed_plan)):
+        raise OutdatedPlanError({host: reply.plan}, host, reason)
+    return reply.plan
+
+
+def _check_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
+    """Refuse a canary of a configuration that too many members have got already."""
+    canary = try_parse_canary(request.canary)
+    # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
+    is_new = any(each.subject != CANARY_SUBJECT or each.changes for each in plan.actions)
+    if canary is None or is_new or before is None or before.change is None:
+        return
+    if _is_canary_applicable(before.change) and (reason := explain_late_canary(before, canary)):
+        raise ConflictError(reason)
+
+
+def _is_canary_applicable(last: ConfigurationView) -> bool:
+    """Return whether a canary is meant for the last configuration. If an operator has completed it, nothing is new."""
+    return last.result != ConfigurationOutcome.GOOD or last.how == FILES_SAVED_ORIGIN
+
+
+def _build_wanted_configuration(
+    request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None, number: int
+) -> WantedConfiguration:
+    """Return the configuration that a launcher has answered with: a new one, or the one that it had before."""
+    wanted = WantedConfiguration(
+        number=number,
+        canary=try_parse_canary(request.canary),
+        new_agents=frozenset(action.subject for action in plan.actions if action.verb == "start"),
+    )
+    last = None if before is None else before.change
+    if last is None or last.number != number:
+        return wanted
+    # The first configuration has no trial. After one that was rolled back, the last good one is in force.
+    is_tried = last.former is not None and (
+        last.result not in FAILED_RESULTS or last.result == ConfigurationOutcome.PAUSED
+    )
+    return replace(wanted, needs_verdict=is_tried, is_trial_running=_is_canary_applicable(last))
+
+
+def _send_request(
+    rollout: HostRollout, hosts: tuple[str, ...], request: ConfigurationRequest
+) -> dict[str, ConfigurationReply]:
+    """Return a reply for each host. It has a refusal whenever the host has not done what it was asked for."""
+    if rollout.read_spec is not None:
+        return {THIS_HOST: _with_refusal(send_to_first_release(rollout.directory, request, rollout.read_spec))}
+    asks = dict.fromkeys(hosts, request)
+    views, replies = ask_hosts(rollout.directory, asks, timeout_s=READ_TIMEOUT_S, others_timeout_s=READ_TIMEOUT_S)
+    return {
+        host: _with_refusal(replies[host]) if host in replies else _build_no_answer_reply(views[host]) for host in hosts
+    }
+
+
+def _with_refusal(reply: ConfigurationReply) -> ConfigurationReply:
+    return replace(reply, refusal=reply.refusal or (reply.plan.refusal if reply.plan is not None else None) or "")
+
+
+def _build_no_answer_reply(host: HostView) -> ConfigurationReply:
+    return ConfigurationReply(request_id="", refusal=host.reason or "does not answer")

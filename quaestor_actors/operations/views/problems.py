@@ -1,0 +1,201 @@
+"""Why members fail, since when, and what to do about it: pure functions.
+
+Members of one agent that fail for the same reason are one problem, however many they are.
+"""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from quaestor_actors.actors.messages.view import UNKNOWN, AgentView, MemberView
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy
+from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, format_member_list, qualify_with_host
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.views.folding import extract_cause
+from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
+
+MAX_PROBLEMS = 3
+"""The maximum number of problems that a screen explains; the others are only counted."""
+
+_LABEL_WIDTH = 10
+_GIVEN_UP_STATES = frozenset({"failed", "stopped"})
+_UP_STATES = frozenset({"serving"})
+_JOB_KIND = "job"
+_NUMBERS = re.compile(r"\d+")
+"""The pattern of numbers such as ports and pids, which differ among members that fail for one reason."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberProblem:
+    """A problem that keeps some members of one agent from serving."""
+
+    members: tuple[str, ...]
+    """The names of the affected members, with the host if the cluster has several."""
+    agent: str
+    host: str = ""
+    """The name of the host; empty if the cluster has a single host."""
+    symptom: str
+    """The members' condition and its start time, such as `failed 7 times since 03:15:02`."""
+    reason: str
+    is_given_up: bool = False
+    """Whether the members are given up, so that only an operator starts them again."""
+    has_recovered: bool = False
+    """Whether the members are serving again, so far."""
+    is_job: bool = False
+
+    @property
+    def names(self) -> str:
+        """The names of the first members, and the number of the others."""
+        return format_member_list(self.members)
+
+    @property
+    def selectors(self) -> tuple[str, ...]:
+        """The selectors for a command to these members: their names, or their agent if they are many."""
+        return self.members if len(self.members) <= MAX_NAMED_MEMBERS else (qualify_with_host(self.agent, self.host),)
+
+    @property
+    def remedy(self) -> str:
+        """The advice for the operator."""
+        return suggest_remedy(self.reason, self.agent)
+
+
+def find_member_problems(
+    members: Iterable[MemberView], agents: Iterable[AgentView], *, host: str = ""
+) -> list[MemberProblem]:
+    """Return the problems of a host's members: those with the most members first, recovered ones last.
+
+    Args:
+        members: those that are shown.
+        agents: of the host.
+        host: its name, if the cluster has several.
+    """
+    by_name = {agent.agent: agent for agent in agents}
+    found: dict[tuple[str, str, str], list[tuple[str, str, str]]] = {}
+    for one in members:
+        agent = one.member.rpartition("/")[0]
+        if agent not in by_name or (state := _diagnose_member(one, by_name[agent])) is None:
+            continue
+        what, why = state
+        display_state = one.state if one.job is not None else one.display_state
+        kind = (
+            _JOB_KIND
+            if one.job is not None and display_state != UNKNOWN
+            else display_state
+            if display_state in _UP_STATES | _GIVEN_UP_STATES
+            else ""
+        )
+        found.setdefault((agent, _NUMBERS.sub("", why), kind), []).append(
+            (qualify_with_host(one.member, host), what, why)
+        )
+    problems = [
+        MemberProblem(
+            members=tuple(each[0] for each in those),
+            agent=agent,
+            host=host,
+            symptom=those[0][1],
+            reason=those[0][2],
+            is_given_up=kind in _GIVEN_UP_STATES,
+            has_recovered=kind in _UP_STATES,
+            is_job=kind == _JOB_KIND,
+        )
+        for (agent, _, kind), those in found.items()
+    ]
+    return sort_problems(problems)
+
+
+def sort_problems(problems: Iterable[MemberProblem]) -> list[MemberProblem]:
+    """Return the problems in the order in which an operator should see them."""
+    return sorted(problems, key=lambda problem: (problem.has_recovered, -len(problem.members)))
+
+
+def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -> tuple[str, ...]:
+    """Format problems as lines below a list, each with its remedy and the command that shows more.
+
+    Args:
+        problems: all of them.
+        width: at which texts continue on the next line; None: nowhere.
+    """
+    lines: list[str] = []
+    for problem in problems[:MAX_PROBLEMS]:
+        facts = [
+            ("why", problem.reason),
+            *([] if problem.has_recovered else [("what to do", problem.remedy)]),
+            *([("then", format_advised_command("start", *problem.selectors))] if problem.is_given_up else []),
+            *([("then", format_advised_command("run-now", *problem.selectors))] if problem.is_job else []),
+            ("more", format_advised_command("explain", problem.members[0])),
+        ]
+        lines += ["", *wrap_text(f"{problem.names} {problem.symptom}", width)]
+        lines += [line for label, text in facts for line in wrap_text(text, width, first=f"  {label:{_LABEL_WIDTH}}  ")]
+    if (more := len(problems) - MAX_PROBLEMS) > 0:
+        those = "1 more problem" if more == 1 else f"{more} more problems"
+        lines += ["", *wrap_text(f"{those}: {format_advised_command('top')} shows them first", width)]
+    return tuple(lines)
+
+
+def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
+    """Wrap a text to fit a terminal, with escapes for unprintable characters.
+
+    Args:
+        text: may have any characters.
+        width: of the terminal; None: one line.
+        first: the beginning of the first line; the others are indented as far.
+    """
+    text = escape_unprintable(text)
+    if width is None:
+        return [first + text]
+    # A terminal with a character in its last column may wrap there.
+    line_width = max(20, width - 1)
+    indent = " " * (len(first) or 2)
+    # A name with hyphens is one word, so that it can be copied.
+    return textwrap.wrap(text, line_width, initial_indent=first, subsequent_indent=indent, break_on_hyphens=False) or [
+        first
+    ]
+
+
+def find_missing_prerequisite(one: MemberView, agent: AgentView) -> str:
+    """Return the missing prerequisite of a member's start, such as a directory; empty if there is none."""
+    is_blocked = one.state == "pending" and not agent.waits_for and extract_cause(one.reason) == agent.reason
+    return agent.reason if is_blocked else ""
+
+
+def _diagnose_member(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: C901, PLR0911 - a table
+    """Return a member's symptom and its cause; None if it is healthy, or has ended on purpose."""
+    why = extract_cause(one.last_failure or one.reason)
+    match one.state:
+        case "unknown":
+            return f"is unknown since {format_clock_time(one.since)}", extract_cause(one.reason)
+        case _ if one.job is not None and one.failed_at is not None:
+            return f"failed at {format_clock_time(one.failed_at)}", one.last_failure
+        case "pending" if missing := find_missing_prerequisite(one, agent):
+            return f"cannot start since {format_clock_time(one.since)}", missing
+        case "degraded":
+            return f"does not serve since {format_clock_time(one.since)}", extract_cause(one.reason)
+        case "failed":
+            return f"{_describe_failures(one)}; given up at {format_clock_time(one.since)}", why
+        case "stopped" if one.last_failure and one.reason.startswith(one.last_failure):
+            return f"{_describe_failures(one)}; not restarted", why
+        case "backing_off":
+            return _describe_failures(one), why
+        case "stopped" | "drained":
+            return None
+        case "serving" if one.ejected_at is not None:
+            return f"ejected at {format_clock_time(one.ejected_at)}", one.ejection
+        case "serving":
+            # If one restart has helped, the `!` after its state is enough.
+            is_new = one.failures > 1
+            return (
+                (f"serves again since {format_clock_time(one.since)}, after {one.failures} failures", why)
+                if is_new
+                else None
+            )
+    return (_describe_failures(one), why) if one.failures else None
+
+
+def _describe_failures(one: MemberView) -> str:
+    since = one.failing_since or one.failed_at
+    if one.failures > 1:
+        return f"failed {one.failures} times" + ("" if since is None else f" since {format_clock_time(since)}")
+    return "failed" if since is None else f"failed at {format_clock_time(since)}"

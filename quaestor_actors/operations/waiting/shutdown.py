@@ -1,0 +1,218 @@
+"""Stops a cluster and waits for it, whatever state its launcher and its root are in."""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.actors.messages.view import TreeView
+from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.adapters.records import process_locks, runtime_directory
+from quaestor_actors.adapters.records.process_locks import ProcessRole
+from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.shutdown_request import request_shutdown
+from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, format_blocker_line
+from quaestor_actors.transport.actor_system import ConnectionRejectedError
+from quaestor_actors.transport.running_clusters import RESTORE_TIMEOUT_S, is_alive
+
+POLL_INTERVAL_S = 0.25
+ROOT_SILENCE_TIMEOUT_S = 15.0
+"""The seconds of silence after which a root without a launcher counts as hung. A launcher replaces it."""
+ROOT_REPLACEMENT_TIMEOUT_S = 30.0
+"""The seconds in which a launcher replaces a hung root. After that, the launcher gets a signal anyway."""
+KILL_TIMEOUT_S = 10.0
+LAUNCHER_FILES = (runtime_directory.SYSTEM_FILE_NAME, runtime_directory.ADMIN_PID_NAME, "scaled.json")
+"""The files that a launcher removes when its cluster stops."""
+
+WaitCallback = Callable[[str, str], None]
+"""A callback that repeatedly gets what the command waits for and the next step. It may raise to abort."""
+
+
+@dataclass(slots=True)
+class _ShutdownAttempts:
+    """The steps that a command has taken so far to get its stop request through."""
+
+    silent_since: float | None = None
+    """The time since which no root has answered."""
+    signals_sent: int = 0
+    """The number of signals that were sent to the launcher."""
+    has_killed_root: bool = False
+    """Whether the command has killed a root that did not answer."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterShutdown:
+    """The shutdown of one cluster, with its options and callbacks."""
+
+    directory: Path
+    """The runtime directory of the cluster."""
+    with_members: bool
+    """Whether all members stop too, whatever `clusterShutdownAction` says."""
+    force: bool
+    """Whether members are killed without time to exit by themselves."""
+    on_waiting: WaitCallback
+    on_accepted: Callable[[], None]
+    """The callback for the moment from which the cluster stops even without this command."""
+
+    def stop_and_wait(self) -> bool:
+        """Stop the cluster, and return when neither its launcher nor its actors are alive.
+
+        Returns:
+            Whether members that stop with the cluster may be left: its actors hung, and no launcher was there.
+
+        Raises:
+            OperationError: this user may not stop it.
+        """
+        may_have_left_members = False
+        while is_alive(self.directory):
+            launcher = runtime_directory.find_launcher_pid(self.directory)
+            if launcher is None:
+                may_have_left_members = self._stop_orphaned_actors()
+            elif (watched := processes.watch_pid(launcher)) is not None:
+                try:
+                    self._stop_with_launcher(watched)
+                finally:
+                    processes.forget(watched)
+        return may_have_left_members
+
+    def _stop_with_launcher(self, launcher: WatchedProcess) -> None:
+        """Ask the root, which tells the launcher. Signal the launcher only if no root can be asked.
+
+        The launcher takes a second signal as a request to kill members at once. So two commands at the same time, or
+        one beside Ctrl+C, must not send two.
+        """
+        is_ending, attempts = False, _ShutdownAttempts()
+        while not processes.wait_for_exit(
+            launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.silent_since else 0
+        ):
+            if not is_alive(self.directory):
+                # Its process may stay for as long as one of its threads waits for a file system.
+                return
+            if processes.is_stopped(launcher.process.pid):
+                _send_signal(launcher, signal.SIGCONT)
+            try:
+                if is_ending:
+                    tree = self._fetch_tree()
+                else:
+                    answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
+                    tree = answer.tree
+                    if not answer.is_understood and (
+                        self.force if _is_root_stopping(tree) else not attempts.signals_sent
+                    ):
+                        _send_signal(launcher, signal.SIGTERM)
+                        attempts.signals_sent += 1
+                        processes.wait_for_exit(launcher, timeout_s=POLL_INTERVAL_S)
+                    self.on_accepted()
+                attempts.silent_since = None
+                is_ending = _is_root_stopping(tree)
+                self._report_blockers(tree)
+            except (NotRunningError, OperationError) as error:
+                if is_ending:
+                    # The launcher does the rest, even if the root hangs now.
+                    self.on_waiting("waiting for the actors to end", "")
+                else:
+                    can_ask = isinstance(error, NotRunningError) and not isinstance(error, ConnectionRejectedError)
+                    self._handle_silent_root(launcher, attempts, can_ask=can_ask)
+
+    def _handle_silent_root(self, launcher: WatchedProcess, attempts: _ShutdownAttempts, *, can_ask: bool) -> None:
+        """Wait for a root that answers; if none does for a long time, send the launcher a signal."""
+        has_tree = can_ask and runtime_directory.read_system_record(self.directory) is not None
+        if (
+            has_tree
+            and self.force
+            and not attempts.has_killed_root
+            and (actors := self._watch_actor_system()) is not None
+        ):
+            # The launcher starts another tree at once, and that one can be asked.
+            self._kill_actor_system(actors)
+            attempts.has_killed_root = True
+            return
+        now = time.monotonic()
+        attempts.silent_since = attempts.silent_since or now
+        timeout_s = ROOT_REPLACEMENT_TIMEOUT_S if has_tree and not attempts.has_killed_root else RESTORE_TIMEOUT_S
+        if attempts.signals_sent < 1 + self.force and now > attempts.silent_since + timeout_s:
+            _send_signal(launcher, signal.SIGTERM)
+            self.on_accepted()
+            attempts.signals_sent += 1
+            attempts.silent_since = now
+        if has_tree:
+            self.on_waiting("the root actor does not answer", "its launcher replaces it soon, --force does so at once")
+        else:
+            self.on_waiting("waiting for the launcher", "")
+
+    def _stop_orphaned_actors(self) -> bool:
+        """Stop the actors of a killed launcher: have the root stop everything, then kill the actor system.
+
+        Returns:
+            Whether the root has not done so.
+        """
+        actors, root, answered_at = self._watch_actor_system(), None, time.monotonic()
+        while actors is not None and (root is None or not processes.wait_for_exit(root, timeout_s=POLL_INTERVAL_S)):
+            try:
+                if root is None:
+                    answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
+                    tree = answer.tree
+                    if not answer.is_understood:
+                        break
+                    self.on_accepted()
+                    root = processes.watch_pid(next(each.pid or 0 for each in tree.actors if each.parent is None))
+                else:
+                    tree = self._fetch_tree()
+                answered_at = time.monotonic()
+                self._report_blockers(tree)
+            except NotRunningError as error:
+                timeout_s = RESTORE_TIMEOUT_S if isinstance(error, ConnectionRejectedError) else ROOT_SILENCE_TIMEOUT_S
+                if self.force or time.monotonic() > answered_at + timeout_s:
+                    break
+                self.on_waiting(
+                    "the root actor does not answer", "if it hangs, it is killed soon; --force does so at once"
+                )
+                time.sleep(POLL_INTERVAL_S)
+        if root is not None:
+            processes.forget(root)
+        if actors is not None:
+            self._kill_actor_system(actors)
+        for name in LAUNCHER_FILES:
+            (self.directory / name).unlink(missing_ok=True)
+        return root is None
+
+    def _watch_actor_system(self) -> WatchedProcess | None:
+        """Return the administrator of the actor system, with which all actors end."""
+        admin = runtime_directory.find_running_admin(self.directory) or process_locks.find_lock_holder(
+            ProcessRole.ACTOR_SYSTEM, self.directory
+        )
+        return None if admin is None else processes.watch(admin)
+
+    def _kill_actor_system(self, actors: WatchedProcess) -> None:
+        _send_signal(actors, signal.SIGKILL)
+        has_ended = processes.wait_for_exit(actors, timeout_s=KILL_TIMEOUT_S)
+        processes.forget(actors)
+        if not has_ended:
+            raise OperationError(f"cannot end the actors of {self.directory.name} (pid {actors.process.pid})")
+
+    def _fetch_tree(self) -> TreeView:
+        return ask_root(self.directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree
+
+    def _report_blockers(self, tree: TreeView) -> None:
+        agents = {agent.agent: agent for agent in tree.agents}
+        if found := find_shutdown_blockers(tree.members, agents, time.time()):
+            self.on_waiting(format_blocker_line(found), found[0].next_step)
+        else:
+            self.on_waiting("waiting for the actors to end", "")
+
+
+def _is_root_stopping(tree: TreeView) -> bool:
+    return any(each.parent is None and each.state == "stopping" for each in tree.actors)
+
+
+def _send_signal(process: WatchedProcess, number: signal.Signals) -> None:
+    try:
+        processes.kill(process, number)
+    except PermissionError as error:
+        raise OperationError(f"pid {process.process.pid} is another user's: stop the cluster as that user") from error

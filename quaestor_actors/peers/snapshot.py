@@ -1,0 +1,133 @@
+"""Builds the snapshots that the daemon gives to commands, to the metrics, and to a cluster's registry."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict
+from typing import Any
+
+from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.adapters.machine.package_version import get_package_version
+from quaestor_actors.core.location import Location, join_address
+from quaestor_actors.core.peers.group import GroupState
+from quaestor_actors.core.peers.peer import PeerRecord, to_document
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.peers.group_session import GroupSession, build_leader_document
+from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.util import running_code
+
+
+def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents) -> dict[str, Any]:
+    """Return all groups in all etcds that the daemon uses."""
+    return {
+        "version": get_package_version(),
+        "code": running_code.get_running_installation(),
+        "pid": os.getpid(),
+        "stores": [_describe_store(each, components) for each in sessions],
+    }
+
+
+def list_services(sessions: Iterable[GroupSession]) -> list[dict[str, Any]]:
+    """Return the services of members that are registered in no etcd that balancers reach."""
+    found = [
+        _describe_service(service, group, peer)
+        for session in sessions
+        if session.store.is_kept
+        for group, peer in _iter_offered_members(session)
+        for service in peer.services
+    ]
+    # Two sessions may be in the etcd of the same hosts.
+    return list({tuple(each.values()): each for each in found}.values())
+
+
+def _iter_offered_members(session: GroupSession) -> Iterator[tuple[str, PeerRecord]]:
+    """Yield the members whose services balancers here offer, with their groups."""
+    if session.store.is_own:
+        yield from (
+            (each.group, each.peer)
+            for each in session.state.local_members.values()
+            if each.has_joined and not each.end_reason
+        )
+    else:
+        yield from (
+            (name, each.peer) for name, group in session.state.groups.items() for each in group.members.values()
+        )
+
+
+def _describe_service(service: Location, group: str, peer: PeerRecord) -> dict[str, Any]:
+    return {
+        "service": service.service_name,
+        "host": service.host_name,
+        "port": service.port,
+        "tls": service.use_tls,
+        "scope": service.scope,
+        "member": f"{group}/{peer.identifier}",
+        "pid": peer.process.pid,
+    }
+
+
+def _describe_store(session: GroupSession, components: LazyComponents) -> dict[str, Any]:
+    state, spec, now = session.state, session.store.spec, read_boot_clock()
+    return {
+        "etcd": session.store.name,
+        "is_own": session.store.is_kept,
+        "endpoints": [] if session.store.is_kept else [join_address(*each) for each in spec.endpoints],
+        "hosts": components.describe_hosts(session.store, is_serving=not session.etcd_error),
+        "tls": _describe_tls(spec),
+        "space": None if (space := components.spaces.get(session.store)) is None else asdict(space),
+        "user": spec.user,
+        "password_file": spec.password_file,
+        "offset": state.token_offset,
+        "lease_s": session.rules.ttl_s,
+        "lease_left_s": None if state.lease is None else max(0.0, round(state.lease.ends_at - now, 3)),
+        "renewal_s": round(session.renewal_s, 6),
+        "trouble": session.etcd_error or None,
+        "groups": [_describe_group(session, name, group, components) for name, group in sorted(state.groups.items())],
+        "waiting": [
+            {"group": local.group, "identifier": local.peer.identifier, "pid": local.peer.process.pid}
+            for local in state.local_members.values()
+            if not local.has_joined and not local.end_reason
+        ],
+    }
+
+
+def _describe_group(session: GroupSession, name: str, group: GroupState, components: LazyComponents) -> dict[str, Any]:
+    leader, term = build_leader_document(group, session.state.token_offset), session.terms.get(name)
+    if leader is not None:
+        leader["since"] = None if term is None else term.since
+    messages, failed = components.count_messages(name)
+    here = {local.peer.identifier for local in session.state.local_members.values() if local.group == name}
+    return {
+        "group": name,
+        "leader": leader,
+        "why": "" if term is None else term.reason,
+        "leader_changes": group.leader_changes,
+        "messages": messages,
+        "messages_failed": failed,
+        "state_changes": session.count_state_changes(name),
+        "peers": [
+            {**to_document(member.peer), **_describe_role_and_boot(group, member.peer), "is_here": identifier in here}
+            for identifier, member in sorted(group.members.items())
+        ],
+    }
+
+
+def _describe_tls(spec: StoreSpec) -> dict[str, str | None] | None:
+    """Return the files with which the daemon connects to an etcd; None: it uses no TLS."""
+    if not spec.use_tls:
+        return None
+    tls = spec.tls
+    return {"ca": tls.ca_certificate_file, "cert": tls.client_certificate, "key": tls.client_private_key_file}
+
+
+def _describe_role_and_boot(group: GroupState, peer: PeerRecord) -> dict[str, str]:
+    return {"role": _determine_role(group, peer), "boot": peer.boot}
+
+
+def _determine_role(group: GroupState, peer: PeerRecord) -> str:
+    if not peer.votes:
+        return "member"
+    if peer.standby:
+        return "standby"
+    return "leads" if group.leader is not None and group.leader.value == peer.identifier else "follows"

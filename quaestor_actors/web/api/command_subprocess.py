@@ -1,0 +1,59 @@
+"""Runs a command in a subprocess, for listings that need gRPC or the validation library.
+
+The process of the API is small, and must be able to fork: gRPC, once used, would hang what it forks.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.transport import settings
+from quaestor_actors.util import running_code
+
+TIMEOUT_S = 30.0
+_ERRORS_BY_EXIT_CODE: dict[int, type[QuaestorError]] = {
+    ExitCode.NOT_RUNNING: NotRunningError,
+    ExitCode.CONFLICT: ConflictError,
+}
+
+
+def run_json_command(directory: Path, *arguments: str) -> dict[str, Any]:
+    """Run a command about a cluster, and return the document that it prints with `-o json`.
+
+    Args:
+        directory: the cluster's runtime directory.
+        arguments: the subcommand, and its arguments.
+
+    Raises:
+        QuaestorError: the command has failed, with its message.
+    """
+    program = running_code.build_module_command("quaestor_actors.cli.main")
+    command = [*program, *arguments, "--cluster", directory.name, "-o", "json"]
+    own = {"QUAESTOR_RUNTIME_DIR": str(directory.parent), COOKIE_VARIABLE: settings.get_settings().cookie.hex()}
+    try:
+        result = subprocess.run(
+            command,
+            env={**os.environ, **own},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise OperationError(f"`quaestor {' '.join(arguments)}` has taken longer than {TIMEOUT_S:g} s") from error
+    message = result.stderr.removeprefix("quaestor: ").strip()
+    if result.returncode != ExitCode.OK:
+        raise _ERRORS_BY_EXIT_CODE.get(result.returncode, OperationError)(message)
+    if message:
+        emit_remark(message)
+    document: dict[str, Any] = json.loads(result.stdout)
+    return document

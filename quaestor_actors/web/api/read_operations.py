@@ -1,0 +1,195 @@
+"""The operations that show something, and change nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from quaestor_actors.errors import ConflictError
+from quaestor_actors.operations.queries.history import read_history
+from quaestor_actors.operations.queries.hosts import fetch_cluster_status
+from quaestor_actors.operations.queries.loads import fetch_status_with_loads
+from quaestor_actors.operations.queries.records import require_log_directory
+from quaestor_actors.operations.queries.registry import fetch_registry_contents
+from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.reports.explain import fetch_explain_listing
+from quaestor_actors.operations.reports.hosts import fetch_hosts_listing
+from quaestor_actors.operations.reports.peers import fetch_peers_listing
+from quaestor_actors.operations.reports.status import fetch_status_listing
+from quaestor_actors.operations.reports.top import fetch_top_listing
+from quaestor_actors.operations.reports.xds import fetch_xds_listing
+from quaestor_actors.operations.views.history import build_history_listing
+from quaestor_actors.operations.views.listing import resolve_document
+from quaestor_actors.operations.views.registry import build_registry_listing
+from quaestor_actors.operations.views.status import list_problems
+from quaestor_actors.web.api.command_subprocess import run_json_command
+from quaestor_actors.web.api.documents import coalesce_requests
+from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+from quaestor_actors.web.api.rights import resolve_running_selectors
+
+
+def handle_status(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the members and their states."""
+    return resolve_document(
+        fetch_status_listing(
+            api_request.directory,
+            restrict_status(fetch_status_with_loads(api_request.directory), api_request.selectors),
+        )
+    )
+
+
+def handle_top(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the members with their resource usage."""
+    return resolve_document(fetch_top_listing(api_request.directory, api_request.selectors))
+
+
+def handle_explain(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return why something is in its state. Further explanations are in the first one."""
+    subjects = resolve_running_selectors(api_request)
+    if not subjects:
+        found = list_problems(fetch_status_with_loads(api_request.directory))
+        if not found:
+            raise ConflictError("no member fails; name one with select, such as Worker/2")
+        subjects = found[0].members[:1]
+    has_groups = not api_request.token.agents
+    first, *others = [
+        resolve_document(fetch_explain_listing(api_request.directory, each, has_groups=has_groups)) for each in subjects
+    ]
+    return {**first, "others": others} if others else first
+
+
+def handle_hosts(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the hosts and their states."""
+    return resolve_document(fetch_hosts_listing(api_request.directory))
+
+
+def handle_history(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the configurations that were in force, or one of them with its difference."""
+    number = api_request.values["number"]
+    if number is not None:
+        return run_json_command(api_request.directory, "history", str(number))
+    return resolve_document(
+        build_history_listing(
+            read_history(require_log_directory(api_request.directory)), cluster=api_request.directory.name
+        )
+    )
+
+
+def handle_registry(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the registered services, and whether they serve."""
+    if not api_request.values["health"]:
+        return resolve_document(build_registry_listing(fetch_registry_contents(api_request.directory), {}))
+    return run_json_command(api_request.directory, "registry", "list")
+
+
+def handle_peers(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the groups of services."""
+    return resolve_document(fetch_peers_listing(api_request.values["group"]))
+
+
+def handle_xds(api_request: ApiRequest) -> Mapping[str, Any]:
+    """Return the clients that get their services by xDS."""
+    return resolve_document(
+        fetch_xds_listing(
+            api_request.directory, fetch_cluster_status(api_request.directory), api_request.values["service"]
+        )
+    )
+
+
+def _parse_configuration_number(value: Any) -> int:
+    if not str(value).isdecimal() or int(value) < 1:
+        raise ValueError(f"{value!r} is no number of a configuration")
+    return int(value)
+
+
+OPERATIONS = (
+    ApiOperation(
+        method="GET",
+        path="/v1/status",
+        summary="The members of all hosts: their state, since when, and why.",
+        handler=coalesce_requests(handle_status),
+        has_selectors=True,
+        schema="status",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/top",
+        summary="The members of all hosts with their CPU use, memory and load, measured over half a second.",
+        handler=coalesce_requests(handle_top),
+        has_selectors=True,
+        schema="top",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/explain",
+        summary="Why a member, agent, actor, service or group is in its state, and the next step. Without `select`, "
+        "it explains the member with the most serious failure.",
+        handler=coalesce_requests(handle_explain),
+        has_selectors=True,
+        schema="explain",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/hosts",
+        summary="The hosts of the cluster, and the coordinator.",
+        handler=coalesce_requests(handle_hosts),
+        schema="hosts",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/history",
+        summary="The configurations that were in force: when, who applied them, the result, and what they changed.",
+        handler=coalesce_requests(handle_history),
+        parameters=(
+            ApiParameter(
+                name="number",
+                description="Show only this configuration, and how it differs from the last good one before it.",
+                schema={"type": "integer", "minimum": 1},
+                parse=_parse_configuration_number,
+            ),
+        ),
+        schema="history",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/registry",
+        summary="The registered services, and whether they are serving.",
+        handler=coalesce_requests(handle_registry),
+        parameters=(
+            ApiParameter(
+                name="health",
+                description="Send each service a health check. Turning this off makes the request much cheaper.",
+                schema={"type": "boolean"},
+                parse=parse_boolean,
+                default=True,
+            ),
+        ),
+        schema="registry-list",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/peers",
+        summary="The groups that local services have joined: the members on all hosts, the leader, and the metadata.",
+        handler=coalesce_requests(handle_peers),
+        parameters=(
+            ApiParameter(name="group", description="Only this group.", schema={"type": "string"}, parse=parse_text),
+        ),
+        schema="peers",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/xds",
+        summary="The xDS clients, and what each has received.",
+        handler=coalesce_requests(handle_xds),
+        parameters=(
+            ApiParameter(
+                name="service",
+                description="Only clients of this service.",
+                schema={"type": "string"},
+                parse=parse_text,
+                is_list=True,
+            ),
+        ),
+        schema="xds",
+    ),
+)

@@ -1,0 +1,514 @@
+"""The operations that change a cluster. A response can wait until the change is complete."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from starlette.concurrency import run_in_threadpool
+from starlette.exceptions import HTTPException
+from starlette.responses import Response
+
+from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest
+from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.core.access.api_access import Permission
+from quaestor_actors.core.changes.plan import ChangePlan
+from quaestor_actors.core.changes.verdict import parse_canary
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.actions.host_rollout import (
+    ConfigurationRefusedError,
+    HostRollout,
+    OutdatedPlanError,
+    begin_host_rollout,
+    change_host,
+    check_digest,
+    fetch_plans,
+)
+from quaestor_actors.operations.actions.members import run_member_command
+from quaestor_actors.operations.actions.scaling import scale_agent
+from quaestor_actors.operations.actions.trial import TrialDecision, prepare_abort, prepare_promotion, submit_decision
+from quaestor_actors.operations.queries.history import read_history, require_entry, require_previous_good_entry
+from quaestor_actors.operations.queries.hosts import THIS_HOST, fetch_local_status, read_own_host_name
+from quaestor_actors.operations.queries.records import require_log_directory
+from quaestor_actors.operations.remarks import collect_remarks, emit_remark
+from quaestor_actors.operations.views.changes import build_change_document
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_document
+from quaestor_actors.operations.views.plan import build_host_plans_listing, build_plan_listing, list_unfinished_actions
+from quaestor_actors.operations.waiting.goals import GoalProgress, GoalState, WantedState
+from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, judge_change
+from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
+from quaestor_actors.web.api.documents import build_json_response
+from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+
+HTTP_REACHED, HTTP_UNDER_WAY, HTTP_TIMED_OUT, HTTP_FAILED = 200, 202, 417, 424
+"""The status codes of a change. Programs such as curl repeat a request after 408 and most codes from 500 on: members
+would restart twice, and a rollback would go back to where it came from."""
+
+MAX_WAIT_S = 86_400.0
+
+
+# Waiting
+
+
+async def _run_change_and_respond(api_request: ApiRequest, begin_change: Callable[[], RequestedChange]) -> Response:
+    """Make a change, and respond when it is complete, has failed, or the client waits no longer."""
+    with collect_remarks() as remarks:
+        return _build_change_response(api_request, [await _run_change(api_request, begin_change)], remarks)
+
+
+async def _run_change(api_request: ApiRequest, begin_change: Callable[[], RequestedChange]) -> ChangeOutcome:
+    """Begin a change, and wait for its outcome."""
+    try:
+        change = await run_in_threadpool(begin_change)
+    except (NotRunningError, OperationError) as error:
+        # The cluster may have got it or not, so no client must repeat it by itself.
+        return ChangeOutcome(
+            change=RequestedChange(title=""), progress=GoalProgress.FAILED, states=(), error=str(error)
+        )
+    return await _wait_for_change(api_request, change)
+
+
+async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> ChangeOutcome:
+    """Wait until a change is over, the wait times out, or the client has gone. The cluster continues in any case."""
+    deadline, delay_s = time.monotonic() + api_request.values["wait"], FIRST_POLL_INTERVAL_S
+    has_others = change.names_hosts
+    hosts = await run_in_threadpool(_fetch_hosts, api_request.directory, has_others)
+    while True:
+        outcome = judge_change(change, hosts)
+        left_s = deadline - time.monotonic()
+        if outcome.progress is not GoalProgress.OPEN or left_s <= 0 or await api_request.is_disconnected():
+            return outcome
+        if delay_s < POLL_INTERVAL_S:
+            # Many changes are complete after some milliseconds.
+            await asyncio.sleep(min(delay_s, left_s))
+            delay_s *= 2
+            hosts = await run_in_threadpool(_fetch_hosts, api_request.directory, has_others)
+        else:
+            hosts = await _await_next_poll(api_request.directory, has_others=has_others)
+
+
+_pending_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
+"""The next poll of each cluster, shared by all clients that wait for it."""
+
+
+async def _await_next_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
+    """Return the hosts as the next poll finds them. Clients that wait at the same time share the answer."""
+
+    async def poll_hosts() -> Mapping[str, HostView]:
+        await asyncio.sleep(POLL_INTERVAL_S)
+        del _pending_polls[directory, has_others]
+        return await run_in_threadpool(_fetch_hosts, directory, has_others)
+
+    if (directory, has_others) not in _pending_polls:
+        _pending_polls[directory, has_others] = asyncio.create_task(poll_hosts())
+    return await asyncio.shield(_pending_polls[directory, has_others])
+
+
+def _fetch_hosts(directory: Path, has_others: bool) -> Mapping[str, HostView]:  # noqa: FBT001 - threads get arguments by place
+    try:
+        return fetch_affected_hosts(directory, has_others=has_others)
+    except NotRunningError:
+        # The members keep running while their cluster's actors are replaced.
+        return {}
+
+
+# The documents
+
+
+def _build_change_response(
+    api_request: ApiRequest, outcomes: Sequence[ChangeOutcome], remarks: Sequence[str], **more: Any
+) -> Response:
+    last, own, wait_s = outcomes[-1], read_own_host_name(api_request.directory), api_request.values["wait"]
+    status, problem = {
+        GoalProgress.REACHED: (HTTP_REACHED, ""),
+        GoalProgress.FAILED: (HTTP_FAILED, last.error),
+        GoalProgress.OPEN: (HTTP_UNDER_WAY, ""),
+    }[last.progress]
+    if last.progress is GoalProgress.OPEN and wait_s:
+        status, problem = HTTP_TIMED_OUT, describe_timeout(last, wait_s)
+    document = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": api_request.directory.name,
+        "progress": last.progress.value,
+        "members": [_describe_goal_state(state, own) for outcome in outcomes for state in outcome.states],
+        "configurations": [
+            {**_build_host_field(outcome.change.host, own), **(build_change_document(outcome.configuration) or {})}
+            for outcome in outcomes
+            if outcome.configuration is not None
+        ],
+        **more,
+        **({"error": problem} if problem else {}),
+    }
+    return build_json_response(document, status, remarks=remarks)
+
+
+def _describe_goal_state(state: GoalState, own: str) -> dict[str, Any]:
+    outcome = state.goal.outcome
+    return {
+        "member": state.goal.member,
+        **_build_host_field(state.goal.host, own),
+        # A member that is replaced if necessary serves in the end, and so does a new one.
+        "goal": (WantedState.SERVING if outcome is WantedState.REPLACED else outcome).value,
+        "progress": state.progress.value,
+        "state": state.state,
+        "reason": state.reason,
+    }
+
+
+def _build_host_field(host: str, own: str) -> dict[str, str]:
+    """Return the `cluster_host` field of a document; empty if the cluster has only one host."""
+    return {"cluster_host": host or own} if own else {}
+
+
+# Members
+
+
+def _build_command_handler(command: MemberCommand) -> Callable[[ApiRequest], Any]:
+    async def answer(api_request: ApiRequest) -> Response:
+        chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
+
+        def send() -> RequestedChange:
+            sent = run_member_command(api_request.directory, chosen, api_request.selectors, by=api_request.token.name)
+            title = f"{command.value.replace('_', '-')} {' '.join(api_request.selectors)}"
+            problem = "not every host has obeyed" if sent.has_failed else ""
+            return RequestedChange(title=title, goals=sent.goals, error=problem)
+
+        return await _run_change_and_respond(api_request, send)
+
+    return answer
+
+
+async def handle_scale(api_request: ApiRequest) -> Response:
+    """Change the number of members of an agent."""
+    agent, count = api_request.values["agent"], api_request.values["count"]
+
+    def send() -> RequestedChange:
+        scaled = scale_agent(api_request.directory, agent, count, by=api_request.token.name)
+        if scaled.refusal:
+            raise ConflictError(scaled.refusal)
+        return RequestedChange(title=f"scale {scaled.agent} {count}", goals=scaled.goals)
+
+    return await _run_change_and_respond(api_request, send)
+
+
+# Configurations
+
+
+def handle_plan(api_request: ApiRequest) -> Any:
+    """Return what the configuration files or a rollback would change, and change nothing."""
+    goes_back = api_request.values["rollback"]
+    if api_request.values["number"] is not None and not goes_back:
+        raise HTTPException(400, "number is for the plan of a rollback: add rollback=true")
+    rollout = _build_rollout(
+        api_request, _build_rollback_request(api_request) if goes_back else ConfigurationRequest(request_id="")
+    )
+    plans = fetch_plans(rollout)
+    if rollout.host_order != (THIS_HOST,):
+        return resolve_document(build_host_plans_listing(plans, cluster=api_request.directory.name))
+    doing = list_unfinished_actions(fetch_local_status(api_request.directory).tree)
+    return resolve_document(
+        build_plan_listing(plans[THIS_HOST], cluster=api_request.directory.name, file="", unfinished_actions=doing)
+    )
+
+
+async def handle_apply(api_request: ApiRequest) -> Response:
+    """Have the cluster read its configuration files again."""
+    canary = api_request.values["canary"]
+    if canary and api_request.values["hosts"]:
+        raise HTTPException(400, "hosts takes one host after the other: leave out canary")
+    return await _change_configuration(api_request, "apply", ConfigurationRequest(request_id="", canary=canary))
+
+
+async def handle_rollback(api_request: ApiRequest) -> Response:
+    """Roll back to a previous configuration."""
+    return await _change_configuration(
+        api_request, "rollback", await run_in_threadpool(_build_rollback_request, api_request)
+    )
+
+
+def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
+    number = api_request.values["number"]
+    if api_request.values["hosts"]:
+        if number is not None:
+            raise HTTPException(400, "with hosts, each host goes back to its own last good one: leave out number")
+        return ConfigurationRequest(request_id="", goes_back=True)
+    past = read_history(require_log_directory(api_request.directory))
+    entry = require_previous_good_entry(past) if number is None else require_entry(past, number)
+    return ConfigurationRequest(request_id="", entry=entry.number)
+
+
+def _build_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
+    """Return a rollout to the hosts that a client has named, or to this host."""
+    if not (named := api_request.values["hosts"]):
+        return HostRollout(directory=api_request.directory, request=request)
+    rollout = begin_host_rollout(api_request.directory, ",".join(named), request)
+    for reason in rollout.skipped_hosts:
+        emit_remark(f"left out: {reason}")
+    return rollout
+
+
+async def _change_configuration(api_request: ApiRequest, command: str, request: ConfigurationRequest) -> Response:
+    """Change one host after the other, until one has failed."""
+    if api_request.values["hosts"] and not api_request.values["wait"]:
+        raise HTTPException(400, "hosts takes one host after the other: say with wait how long each may take")
+    request, digest = replace(request, by=api_request.token.name), api_request.values["digest"]
+    with collect_remarks() as remarks:
+        rollout = await run_in_threadpool(_build_rollout, api_request, request)
+        plans = await run_in_threadpool(fetch_plans, rollout)
+        outcomes: list[ChangeOutcome] = []
+        try:
+            if digest:
+                await run_in_threadpool(check_digest, rollout, plans, digest)
+            for host in rollout.host_order:
+                send = partial(_begin_change_on_host, rollout, host, plans[host], command, is_binding=bool(digest))
+                outcomes.append(await _run_change(api_request, send))
+                if outcomes[-1].progress is not GoalProgress.REACHED:
+                    break
+        except OutdatedPlanError as error:
+            return build_json_response(
+                {"error": f"{error}; nothing was done", "is_outdated": True}, 409, remarks=remarks
+            )
+        if rollout.skipped_hosts and outcomes[-1].progress is GoalProgress.REACHED:
+            problem = "not all hosts have the configuration; name those that were left out when they are back"
+            outcomes[-1] = replace(outcomes[-1], progress=GoalProgress.FAILED, error=problem)
+        actions = resolve_document(build_host_plans_listing(plans, cluster=api_request.directory.name))["actions"]
+        return _build_change_response(api_request, outcomes, remarks, actions=actions)
+
+
+def _begin_change_on_host(
+    rollout: HostRollout, host: str, plan: ChangePlan, command: str, *, is_binding: bool
+) -> RequestedChange:
+    try:
+        return change_host(rollout, host, plan, command, is_binding=is_binding)
+    except ConflictError as error:
+        # 409 says that nothing has changed. That is not known of a host that has not answered.
+        if host == rollout.host_order[0] and not isinstance(error, ConfigurationRefusedError):
+            raise
+        return RequestedChange(title=f"{command} on {host}" if host else command, host=host, error=str(error))
+
+
+def _build_decision_handler(find: Callable[[Path], TrialDecision]) -> Callable[[ApiRequest], Any]:
+    async def answer(api_request: ApiRequest) -> Response:
+        def send() -> RequestedChange:
+            decision, number = find(api_request.directory), api_request.values["number"]
+            if number not in {None, decision.change.number}:
+                raise ConflictError(
+                    f"configuration {decision.change.number} is on trial, not {number}; nothing was done"
+                )
+            return submit_decision(api_request.directory, decision, by=api_request.token.name)
+
+        return await _run_change_and_respond(api_request, send)
+
+    return answer
+
+
+# The table of operations
+
+
+def _parse_seconds(value: Any) -> float:
+    try:
+        seconds = float(str(value))
+    except ValueError:
+        seconds = -1.0
+    if not 0 <= seconds <= MAX_WAIT_S:
+        raise ValueError(f"{value!r} is no number of seconds from 0 to {MAX_WAIT_S:.0f}")
+    return seconds
+
+
+def _parse_whole_number(value: Any) -> int:
+    # `+1` could mean one more, and would leave one member.
+    if not str(value).isdecimal():
+        raise ValueError(f"{value!r} is no whole number")
+    return int(value)
+
+
+def _parse_canary(value: Any) -> str:
+    return str(parse_canary(str(value)))
+
+
+def _parse_digest(value: Any) -> str:
+    # An empty variable in a script must not confirm every plan.
+    if not (digest := parse_text(value)):
+        raise ValueError("it is empty; GET /v1/plan has the digest of a plan")
+    return digest
+
+
+_DIGEST_PARAMETER = ApiParameter(
+    name="digest",
+    description="The digest from /v1/plan. If the plan has changed since, the answer is 409. Default: any plan.",
+    schema={"type": "string", "minLength": 1},
+    parse=_parse_digest,
+    default="",
+)
+_NUMBER_PARAMETER = ApiParameter(
+    name="number",
+    description="A number from /v1/history. Default: the last good configuration before the current one.",
+    schema={"type": "integer", "minimum": 1},
+    parse=_parse_whole_number,
+)
+_TRIAL_NUMBER_PARAMETER = replace(
+    _NUMBER_PARAMETER,
+    description="The configuration that is meant. If another is on trial, the answer is 409. Default: any.",
+)
+_WAIT_PARAMETER = ApiParameter(
+    name="wait",
+    description="Wait up to this many seconds for the change to finish. Default: 0, which answers at once.",
+    schema={"type": "number", "minimum": 0, "maximum": MAX_WAIT_S},
+    parse=_parse_seconds,
+    default=0.0,
+)
+_HOSTS_PARAMETER = ApiParameter(
+    name="hosts",
+    description="Host names, or `all`. Each host reads its own files. Default: only the host that gets the request.",
+    schema={"type": "string"},
+    parse=parse_text,
+    default=(),
+    is_list=True,
+)
+
+
+def _define_change_operation(
+    path: str,
+    summary: str,
+    answer: Callable[[ApiRequest], Any],
+    *parameters: ApiParameter,
+    is_for_members: bool = False,
+    names_agent: bool = False,
+) -> ApiOperation:
+    return ApiOperation(
+        method="POST",
+        path=path,
+        summary=summary,
+        handler=answer,
+        permission=Permission.OPERATE,
+        parameters=(*parameters, _WAIT_PARAMETER),
+        schema="change",
+        statuses=(
+            (HTTP_REACHED, "The change is done."),
+            (HTTP_UNDER_WAY, "The request had no `wait`. The cluster has received the change and continues it."),
+            (HTTP_TIMED_OUT, "The change did not finish within `wait` seconds. The cluster continues it."),
+            (HTTP_FAILED, "The change failed, and will not finish by itself."),
+        ),
+        has_selectors=is_for_members,
+        needs_selectors=is_for_members,
+        names_agent=names_agent,
+    )
+
+
+def _define_member_operation(
+    path: str, summary: str, command: MemberCommand, *parameters: ApiParameter
+) -> ApiOperation:
+    return _define_change_operation(path, summary, _build_command_handler(command), *parameters, is_for_members=True)
+
+
+OPERATIONS = (
+    _define_member_operation(
+        "/v1/start",
+        "Start members that were stopped or given up, and put drained members back into discovery.",
+        MemberCommand.START,
+    ),
+    _define_member_operation(
+        "/v1/stop",
+        "Let members finish their requests, and stop them. They stay stopped until you start them.",
+        MemberCommand.STOP,
+    ),
+    _define_member_operation(
+        "/v1/restart",
+        "Stop members gracefully, and start them again. Stopped members start too.",
+        MemberCommand.RESTART,
+        ApiParameter(
+            name="rolling",
+            description="Restart one member after another. Each waits until the previous replacement is serving.",
+            schema={"type": "boolean"},
+            parse=parse_boolean,
+            default=False,
+        ),
+    ),
+    _define_member_operation(
+        "/v1/drain",
+        "Take members out of discovery. They keep running, finish their requests and get no new ones.",
+        MemberCommand.DRAIN,
+    ),
+    _define_member_operation(
+        "/v1/run-now", "Run jobs now. The change is done when the runs have succeeded.", MemberCommand.RUN_NOW
+    ),
+    _define_change_operation(
+        "/v1/scale",
+        "Change the number of members of a running agent, until the configuration is read again.",
+        handle_scale,
+        ApiParameter(
+            name="agent",
+            description="The agent. To name another host, write `Worker@a3`.",
+            schema={"type": "string"},
+            parse=parse_text,
+            is_required=True,
+        ),
+        ApiParameter(
+            name="count",
+            description="The new number of members.",
+            schema={"type": "integer", "minimum": 0},
+            parse=_parse_whole_number,
+            is_required=True,
+        ),
+        names_agent=True,
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/plan",
+        summary="What the configuration files would change in the running cluster.",
+        handler=handle_plan,
+        parameters=(
+            _HOSTS_PARAMETER,
+            ApiParameter(
+                name="rollback",
+                description="Return the plan of /v1/rollback, and not that of the files.",
+                schema={"type": "boolean"},
+                parse=parse_boolean,
+                default=False,
+            ),
+            _NUMBER_PARAMETER,
+        ),
+        schema="plan",
+    ),
+    _define_change_operation(
+        "/v1/apply",
+        "Read the configuration files again, and apply them. By default, the cluster rolls back to the last good "
+        "configuration if the first new process fails.",
+        handle_apply,
+        ApiParameter(
+            name="canary",
+            description="Change only this many members of each agent (`1` or `25%`), until /v1/promote or /v1/abort.",
+            schema={"type": ["string", "integer"]},
+            parse=_parse_canary,
+            default="",
+        ),
+        _HOSTS_PARAMETER,
+        _DIGEST_PARAMETER,
+    ),
+    _define_change_operation(
+        "/v1/rollback",
+        "Roll back to a previous configuration.",
+        handle_rollback,
+        _NUMBER_PARAMETER,
+        _HOSTS_PARAMETER,
+        _DIGEST_PARAMETER,
+    ),
+    _define_change_operation(
+        "/v1/promote",
+        "Give the canaries' configuration to all members.",
+        _build_decision_handler(prepare_promotion),
+        _TRIAL_NUMBER_PARAMETER,
+    ),
+    _define_change_operation(
+        "/v1/abort",
+        "Abort the trial of a configuration, and roll back to the last good one.",
+        _build_decision_handler(prepare_abort),
+        _TRIAL_NUMBER_PARAMETER,
+    ),
+)
