@@ -11,6 +11,7 @@ from quaestor_actors.actors.messages.view import ActorView, TreeView
 from quaestor_actors.chaos.plan import FaultTarget
 from quaestor_actors.chaos.processes import ProcessSnapshot
 from quaestor_actors.core.agent.group import list_member_names
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 MAX_STALE_ANSWER_S = 2.0
@@ -153,7 +154,7 @@ def _find_member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSna
         for name in list_member_names(agent.agent_type, agent.process_count)
     }
     found = {each.member: each for each in tree.members}
-    if surplus := found.keys() - expected.keys() - {n for n in found if n.rpartition("/")[0] in done}:
+    if surplus := found.keys() - expected.keys() - {n for n in found if MemberName.parse(n).agent in done}:
         return f"{', '.join(sorted(surplus))} should not be there"
     for name in expected:
         member, seen = found.get(name), snapshot.find_by_name(name)
@@ -208,7 +209,7 @@ def _find_answer_problem(spec: ClusterSpec, tree: TreeView, answers: Mapping[str
         agents = {
             agent.agent_type for agent in _list_managed_agents(spec) if service in _list_registered_services(agent)
         }
-        members = (each for each in tree.members if each.member.rpartition("/")[0] in agents)
+        members = (each for each in tree.members if each.agent in agents)
         wanted = frozenset(each.port for each in members if each.port)
         if answers.get(service) != wanted:
             found = sorted(answers.get(service, frozenset()))

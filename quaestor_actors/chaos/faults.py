@@ -23,6 +23,7 @@ from quaestor_actors.chaos.configuration import ConfigurationCopy
 from quaestor_actors.chaos.plan import ConfigVariant, Fault, FaultNotPossibleError, FaultTarget, PlannedFault
 from quaestor_actors.chaos.processes import ObservedProcess
 from quaestor_actors.util import ports
+from quaestor_actors.util.atomic_file import write_atomically
 
 _ROLES_NEEDED_FOR_ANSWERS = frozenset(
     {FaultTarget.LAUNCHER, FaultTarget.ACTOR_SYSTEM, FaultTarget.ROOT, FaultTarget.BALANCER}
@@ -261,10 +262,10 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
                 # In place, as some editors do: the launcher may read any part.
                 path.write_text(text, encoding="utf-8")
             else:
-                _replace_config_file(cluster, text)
+                write_atomically(cluster.config_copy.path, text)
             cluster.reload()
             stop_event.wait(rng.uniform(0.0, 0.2))
-            _replace_config_file(cluster, good)
+            write_atomically(cluster.config_copy.path, good)
             if rng.random() < 0.5:  # noqa: PLR2004 - half of the time
                 cluster.reload()
 
@@ -274,7 +275,7 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
     def restore() -> None:
         stop_event.set()
         writing.join()
-        _replace_config_file(cluster, good)
+        write_atomically(cluster.config_copy.path, good)
         cluster.reload()
 
     is_harmless = action.variant is not ConfigVariant.HALF
@@ -296,12 +297,6 @@ def _build_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, rng: ra
             return copy.build_invalid_variant()
         case ConfigVariant.HALF:
             return copy.cluster_file_text[: rng.randrange(len(copy.cluster_file_text))]
-
-
-def _replace_config_file(cluster: ChaosCluster, text: str) -> None:
-    new = cluster.config_copy.path.with_suffix(".new")
-    new.write_text(text, encoding="utf-8")
-    new.replace(cluster.config_copy.path)
 
 
 # Hostile clients on every port.

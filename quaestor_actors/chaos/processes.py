@@ -16,6 +16,7 @@ from quaestor_actors.adapters.machine.proc_stat import list_pids
 from quaestor_actors.adapters.members.environment_tags import MEMBER_VARIABLE, read_session_leader
 from quaestor_actors.chaos.plan import FaultTarget
 from quaestor_actors.core.member.process_tags import TaggedProcess, select_member_processes
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import KEY_VALUE_STORE
 
 _STOPPED_STATES = (b"T", b"t")
@@ -177,5 +178,5 @@ def _parse_member_tag(tag: str) -> tuple[FaultTarget, str, int]:
     # The agent writes its state file, the member, the incarnation and the port. Names may have spaces.
     file_and_name, _, port = tag.rsplit(" ", 2)
     name = file_and_name.rpartition(".json ")[2]
-    agent = name.rpartition("/")[0]
+    agent = MemberName.parse(name).agent
     return (FaultTarget.ETCD if agent == KEY_VALUE_STORE else FaultTarget.MEMBER), name, int(port)

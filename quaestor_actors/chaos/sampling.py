@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from quaestor_actors.adapters.members.processes import rss_bytes
 from quaestor_actors.chaos.plan import FaultTarget
 from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
+from quaestor_actors.core.member_name import MemberName
 
 MIN_SAMPLES = 12
 """The number of samples that is needed to detect growth."""
@@ -97,7 +98,7 @@ def _find_peak_usage(series: Sequence[UsageSample]) -> UsageSample:
 
 
 def _classify_process(seen: ObservedProcess) -> str:
-    return seen.name.rpartition("/")[0] if seen.role in {FaultTarget.MEMBER, FaultTarget.ETCD} else seen.name
+    return MemberName.parse(seen.name).agent if seen.role in {FaultTarget.MEMBER, FaultTarget.ETCD} else seen.name
 
 
 def _measure_process(pid: int) -> UsageSample | None:

@@ -135,7 +135,7 @@ class Narrator:
             member.display_state,
             text,
             member=member.member,
-            agent=member.member.rpartition("/")[0],
+            agent=member.agent,
             incarnation=member.incarnation,
             restarts=member.restarts,
             pid=member.pid,

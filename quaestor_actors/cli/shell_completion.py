@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import QuaestorError
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ def complete_selectors(context: click.Context, _parameter: click.Parameter, inco
         if host.tree is not None
         for member in sort_members(host.tree)
     ]
-    agents = [member.rpartition("/")[0] for member, _ in found]
+    agents = [MemberName.parse(member).agent for member, _ in found]
     members = [member for member, _ in found]
     on_hosts = [f"{member}@{host}" for member, host in found if host]
     return _filter_by_prefix((*agents, *members, *on_hosts), incomplete)

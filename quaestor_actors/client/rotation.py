@@ -8,6 +8,7 @@ import threading
 import grpc
 
 from quaestor_actors.client.errors import BalancerFailure, BalancersUnavailableError, DiscoveryTimeoutError
+from quaestor_actors.util.backoff import grow_delay
 
 TOO_SLOW = "too slow"
 """The reason for a balancer that has not answered in time."""
@@ -84,8 +85,8 @@ class BalancerRotation:
 
     def _start_backoff(self, number: int, now: float) -> None:
         # The exponent is limited, because two to the power of a day's failures overflows a float.
-        doublings = min(self._consecutive_failures[number] - 1, 10)
-        self._backoff_until[number] = now + min(MAX_BACKOFF_S, FIRST_BACKOFF_S * 2**doublings)
+        steps = self._consecutive_failures[number] - 1
+        self._backoff_until[number] = now + grow_delay(FIRST_BACKOFF_S, max_s=MAX_BACKOFF_S, steps=steps)
 
 
 class FailoverRequest:

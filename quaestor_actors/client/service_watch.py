@@ -27,6 +27,7 @@ from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.rotation import TOO_SLOW, BalancerRotation, FailoverRequest
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
+from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.tracing import bypass_interceptors
 
 MIN_HOLD_S = 1.0
@@ -201,7 +202,7 @@ class ServiceWatch:
                     delay_s = FIRST_RETRY_DELAY_S
                 else:
                     self._watches.closed_event.wait(delay_s)
-                    delay_s = min(2 * delay_s, MAX_RETRY_DELAY_S)
+                    delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
         except ValueError:
             # The connections are closed.
             if not self._watches.closed_event.is_set():

@@ -9,6 +9,8 @@ import zlib
 from dataclasses import dataclass
 from enum import StrEnum
 
+from quaestor_actors.util.backoff import grow_delay
+
 
 class RestartType(StrEnum):
     """Which ends of a process lead to a restart."""
@@ -73,9 +75,8 @@ class Backoff:
         """
         if failures <= 1:
             return 0.0
-        # Beyond this exponent every sensible cap is reached; 2.0 ** 2000 would overflow.
-        exponent = min(failures - 2, 64)
-        return min(self.cap_s, self.initial_s * self.factor**exponent) * compute_jitter_factor(self.jitter, draw)
+        delay_s = grow_delay(self.initial_s, max_s=self.cap_s, steps=failures - 2, factor=self.factor)
+        return delay_s * compute_jitter_factor(self.jitter, draw)
 
 
 def compute_jitter_factor(fraction: float, draw: float) -> float:

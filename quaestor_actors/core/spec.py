@@ -17,6 +17,7 @@ from typing import Any
 from quaestor_actors.core import environment
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 
@@ -198,6 +199,11 @@ class Slot:
     agent: str
     number: int
 
+    @property
+    def member_name(self) -> str:
+        """The name of the member, such as `Worker/2`."""
+        return str(MemberName.build(self.agent, self.number))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Floating:
@@ -316,7 +322,7 @@ class AgentSpec:
     def members(self) -> dict[str, int]:
         """The members on this host: their names and numbers."""
         numbers = range(1, self.process_count + 1) if self.numbers is None else self.numbers
-        return {f"{self.agent_type}/{number}": number for number in numbers}
+        return {str(MemberName.build(self.agent_type, number)): number for number in numbers}
 
     def token(self, number: int) -> int | None:
         """Return the fencing token of a member; None: it does not float, or must not run here."""

@@ -21,7 +21,6 @@ from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_start
 from quaestor_actors.adapters.machine.parent_process import wait_for_adoption
 from quaestor_actors.adapters.records.cookie_file import read_cookie
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.peers.hosts import derive_etcd_port
@@ -29,6 +28,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.etcd_process import exec_etcd, prepare_etcd_process
 from quaestor_actors.peers.linked_hosts import LinkedHosts, build_local_etcd, locate_etcd_files
 from quaestor_actors.peers.links import Link, LinkSettings
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.ports import resolve_addresses
 
 

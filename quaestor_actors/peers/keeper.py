@@ -20,6 +20,7 @@ from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.core.etcd.choice import NoEtcdError
 from quaestor_actors.peers.daemon_directory import DaemonDirectory, has_socket
 from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_NAME, fork_etcd
+from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RESTART_DELAY_S = 0.02
 """The delay before a restart. It doubles, up to the maximum, after runs shorter than `STABLE_RUN_S`."""
@@ -74,7 +75,7 @@ def supervise_daemon(
         delay_s = (
             FIRST_RESTART_DELAY_S
             if time.monotonic() > began_at + STABLE_RUN_S
-            else min(2 * delay_s, MAX_RESTART_DELAY_S)
+            else grow_delay(delay_s, max_s=MAX_RESTART_DELAY_S)
         )
         time.sleep(delay_s)
         if etcd is None and Path(STANDALONE_ETCD_NAME).exists():

@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.peers.join_request import UnusableMessageError, parse_join_request
 from quaestor_actors.peers.stores import ChosenStore, choose_store
+from quaestor_actors.util.atomic_file import write_atomically
 
 KEPT_ETCDS_FILE_NAME = "kept.json"
 

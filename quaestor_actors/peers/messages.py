@@ -26,6 +26,7 @@ from quaestor_actors.core.peers.session_state import LocalMember
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError
+from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RETRY_DELAY_S = 0.01
 MAX_RETRY_DELAY_S = 0.2
@@ -132,7 +133,7 @@ class MessageRouter:
                 envelope["is_repeat"] |= answer["kind"] == CONNECTION_CUT
                 why = f": {answer['reason']}"
             await asyncio.sleep(delay_s)
-            delay_s = min(2 * delay_s, MAX_RETRY_DELAY_S)
+            delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
         return {"kind": "timeout", "reason": f"there was no answer within {envelope['timeout_s']:g} s{why}"}
 
     async def _send_once(self, session: GroupSession, member: StoredMember, envelope: Message) -> Message:

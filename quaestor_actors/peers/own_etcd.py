@@ -25,6 +25,7 @@ from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.etcd_process import STANDALONE_PLAN, EtcdPlan, spawn_etcd
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.backoff import grow_delay
 
 OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
 """The way to reach etcd: a socket in the daemon's working directory. etcd wants a name and a number."""
@@ -135,7 +136,7 @@ class OwnEtcd:
         self._last_error = f"the etcd of the peers daemon does not run: {find_write_error(Path.cwd()) or reason}"
         has_settled = self._ended_at > self._started_at + STABLE_AFTER_S
         self._restart_delay_s = (
-            FIRST_RESTART_DELAY_S if has_settled else min(2 * self._restart_delay_s, MAX_RESTART_DELAY_S)
+            FIRST_RESTART_DELAY_S if has_settled else grow_delay(self._restart_delay_s, max_s=MAX_RESTART_DELAY_S)
         )
         self._log.error("%s; it starts again in %g s", self._last_error, self._restart_delay_s)
         self._restart_timer = asyncio.get_running_loop().call_later(self._restart_delay_s, self._start_again)

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.adapters.records.takeovers import may_adopt_lease
 from quaestor_actors.core.peers.join_request import UnusableMessageError
 from quaestor_actors.peers.connection import ControlConnection
@@ -20,6 +19,7 @@ from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.kept_hosts import KeptEtcdsFile
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.util.atomic_file import write_atomically
 
 LEASES_NAME = "leases.json"
 MAJORITY_WAIT_S = 3600.0

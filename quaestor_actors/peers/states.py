@@ -36,6 +36,7 @@ from quaestor_actors.core.store import (
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.followers import StateReader, StateWatches
 from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.util.backoff import grow_delay
 
 WRITE_TIMEOUT_S = 6.0
 """The seconds for which a write is retried. Electing a new leader of etcd takes one or two seconds."""
@@ -360,7 +361,7 @@ class SharedStates:
                 if self._get_last_error() or self._read_clock() > deadline:
                     return writing, reason or error
                 await asyncio.sleep(delay_s)
-                delay_s = min(2 * delay_s, MAX_RETRY_S)
+                delay_s = grow_delay(delay_s, max_s=MAX_RETRY_S)
             except StoreError as error:
                 return writing, error
             else:

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import IO
 
 from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, is_torn, read_cookie
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
 __all__ = ["COOKIE_BYTES", "is_torn", "load_cookie", "load_or_create_cookie"]

@@ -9,8 +9,8 @@ from pathlib import Path
 from quaestor_actors.adapters.machine.parent_process import die_with_launcher, die_with_parent
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.output.output_file import open_own_output
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.transport.settings import NetworkSettings
+from quaestor_actors.util.atomic_file import write_atomically
 
 
 def set_up_process(settings: NetworkSettings, *, is_admin: bool) -> None:

@@ -187,7 +187,7 @@ def _find_unchanged_entries(view: HostView, before: HostOverview) -> Document:
 
 
 def _build_member_entry(member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float) -> Document:
-    host_member, name = HostMember(member=member, host=view), member.member.rpartition("/")[0]
+    host_member, name = HostMember(member=member, host=view), member.agent
     agent = agents.get(name) if view.is_current else None
     return {
         "member": member.member,

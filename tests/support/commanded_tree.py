@@ -24,12 +24,7 @@ from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.runtime_directory import (
-    SYSTEM_FILE_NAME,
-    SystemRecord,
-    serialize_system_record,
-    write_atomically,
-)
+from quaestor_actors.adapters.records.runtime_directory import SYSTEM_FILE_NAME, SystemRecord, serialize_system_record
 from quaestor_actors.cli.commands import apply, host_by_host, plan, wait
 from quaestor_actors.cli.terminal import following
 from quaestor_actors.core.spec import ClusterSpec
@@ -38,6 +33,7 @@ from quaestor_actors.operations.actions import trial
 from quaestor_actors.operations.queries import hosts as asking
 from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster
 from quaestor_actors.operations.queries.history import load_cluster_history, require_entry
+from quaestor_actors.util.atomic_file import write_atomically
 
 LAUNCHER_PID = 4711
 

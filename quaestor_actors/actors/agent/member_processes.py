@@ -34,6 +34,7 @@ from quaestor_actors.core.member.state import (
     strip_successor_suffix,
     to_successor_id,
 )
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot
@@ -116,7 +117,7 @@ class MemberProcesses:
     def spawn(self, effect: SpawnProcess, spec: AgentSpec, others: Iterable[SupervisedMember]) -> Fact:
         """Start a member's process by a specification, unless one of `others` or another process has its port."""
         name = strip_successor_suffix(effect.member_id)
-        number = int(name.rpartition("/")[2])
+        number = MemberName.parse(name).number
         launch = self._get_launch_spec(spec, number)
         if (
             self.spec.floating is not None

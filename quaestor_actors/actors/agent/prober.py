@@ -32,6 +32,7 @@ from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarge
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import PROBE_BUCKETS, build_probes_file_name
 from quaestor_actors.core.probe import ProbeKind
 
@@ -113,7 +114,7 @@ class ProberActor(ProcessActor):
         self._supervisors[message.agent] = CarriedAddress(process=sender, name=message.supervisor)
         wanted = {each.member_id for each in message.members}
         for name, watched in list(self._members.items()):
-            if _get_agent_name(name) == message.agent and name not in wanted:
+            if MemberName.parse(name).agent == message.agent and name not in wanted:
                 self._unwatch_member(watched)
         for each in message.members:
             self._watch_member(each)
@@ -154,7 +155,7 @@ class ProberActor(ProcessActor):
 
     def _count_check(self, target: ProbeTarget, duration_s: float) -> None:
         """Count a health check. Runs on the background thread."""
-        agent = _get_agent_name(target[0])
+        agent = MemberName.parse(target[0]).agent
         if agent not in self._check_counters:
             self._check_counters[agent] = CounterFile(self._directory / build_probes_file_name(agent))
         self._check_counters[agent].observe(PROBE_BUCKETS, duration_s)
@@ -181,7 +182,7 @@ class ProberActor(ProcessActor):
             if isinstance(report, BaseException):
                 raise report
             if isinstance(report, MemberIdle):
-                idle.setdefault(_get_agent_name(report.member_id), []).append(report)
+                idle.setdefault(MemberName.parse(report.member_id).agent, []).append(report)
                 continue
             member_id, incarnation = report.key
             watched = self._members.get(member_id)
@@ -190,7 +191,7 @@ class ProberActor(ProcessActor):
                 watched.last_health = MemberHealthChanged(
                     member_id=member_id, incarnation=incarnation, health=report.health, detail=detail
                 )
-                changes.setdefault(_get_agent_name(member_id), []).append(watched.last_health)
+                changes.setdefault(MemberName.parse(member_id).agent, []).append(watched.last_health)
         for agent in changes.keys() | idle.keys():
             self._report_to_supervisor(agent, changes.get(agent, []), idle.get(agent, []))
 
@@ -200,10 +201,6 @@ class ProberActor(ProcessActor):
                 prober_incarnation=self.identity.incarnation, changes=tuple(changes), idle_members=tuple(idle)
             )
             self.send(self._supervisors[agent], update)
-
-
-def _get_agent_name(member_id: str) -> str:
-    return member_id.rpartition("/")[0]
 
 
 def _prepare_add_call(

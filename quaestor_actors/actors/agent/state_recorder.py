@@ -12,6 +12,7 @@ from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.core.agent import restart_kind
 from quaestor_actors.core.agent.events import list_group_events
 from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import build_restarts_file_name
 
 
@@ -58,7 +59,7 @@ class AgentStateRecorder:
         if self.is_job:
             before = replace(before, members=group.members)
         for name, kind in restart_kind.list_restarts(before, group):
-            number = int(name.rpartition("/")[2])
+            number = MemberName.parse(name).number
             self._restart_counters.add(
                 (number - 1) * len(restart_kind.RESTART_KINDS) + restart_kind.RESTART_KINDS.index(kind)
             )

@@ -91,7 +91,7 @@ def find_tree_conditions(views: LatestViews, *, host: str, at: float) -> Conditi
     """
     given_up = {name for name, agent in views.agents.items() if agent.phase == "gave_up"}
     for name in given_up:
-        last = find_last_failed_member(one for one in views.members.values() if _get_agent_name(one) == name)
+        last = find_last_failed_member(one for one in views.members.values() if one.agent == name)
         yield AlertCondition(
             subject=qualify_with_host(name, host),
             kind=IncidentKind.GIVEN_UP,
@@ -101,7 +101,7 @@ def find_tree_conditions(views: LatestViews, *, host: str, at: float) -> Conditi
             member="" if last is None else last.member,
         )
     for one in views.members.values():
-        name = _get_agent_name(one)
+        name = one.agent
         # One message covers all members of an agent.
         if name in given_up or (one.job is not None and one.job.awaits_record):
             yield qualify_with_host(one.member, host)
@@ -124,10 +124,6 @@ def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
     return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)
 
 
-def _get_agent_name(one: MemberView) -> str:
-    return one.member.rpartition("/")[0]
-
-
 def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionStream:
     """Yield the failure of a job, which lasts until a run succeeds."""
     if one.failed_at is not None:
@@ -136,7 +132,7 @@ def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionStream:
             kind=IncidentKind.JOB_FAILED,
             since=one.failed_at,
             reason=one.last_failure,
-            agent=_get_agent_name(one),
+            agent=one.agent,
             member=one.member,
         )
 
@@ -151,7 +147,7 @@ def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertC
         kind=IncidentKind.UNHEALTHY,
         since=one.display_since,
         reason=f"ejected{rate}: {one.ejection}",
-        agent=_get_agent_name(one),
+        agent=one.agent,
         is_delayed=True,
         member=one.member,
     )
@@ -165,7 +161,7 @@ def _find_member_conditions(one: MemberView, agent: AgentView | None, *, subject
             kind=kind,
             since=since,
             reason=reason,
-            agent=_get_agent_name(one),
+            agent=one.agent,
             is_delayed=is_delayed,
             member=one.member,
         )

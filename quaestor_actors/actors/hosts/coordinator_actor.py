@@ -234,7 +234,7 @@ class CoordinatorActor(ProcessActor):
             coordinator="" if is_cut_off else coordination.find_coordinator(state, self._rules) or "",
             hosts=tuple(host for host in hosts if host in connected_hosts),
             unlisted=tuple(host for host in hosts if roles.is_unlisted(host)),
-            withheld=tuple(f"{slot.agent}/{slot.number}" for slot in roles.list_disputed_members()),
+            withheld=tuple(slot.member_name for slot in roles.list_disputed_members()),
             places=self._build_place_views(),
             since=self.env.wall_clock() if before is None or is_new else before.since,
             trouble=error,
@@ -255,7 +255,7 @@ class CoordinatorActor(ProcessActor):
         claims = {slot: entries.get(cluster_keys.build_claim_key(cluster, slot)) for slot in placed}
         return tuple(
             PlaceView(
-                member=f"{slot.agent}/{slot.number}",
+                member=slot.member_name,
                 host=placed[slot],
                 claimed_by="" if (claim := claims[slot]) is None else claim.value,
             )

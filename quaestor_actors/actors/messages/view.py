@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.wire_message import WireMessage
 
 # Only for annotations: a command starts faster without them.
@@ -116,6 +117,11 @@ class MemberView(WireMessage):
     def display_since(self) -> float:
         """The time at which the displayed state began."""
         return self.since if self.ejected_at is None else self.ejected_at
+
+    @property
+    def agent(self) -> str:
+        """The name of the member's agent."""
+        return MemberName.parse(self.member).agent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,6 +20,7 @@ from quaestor_actors.core.hosts.membership import HostPresence
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import (
     COUNTED_METHODS,
     DISCOVER_BUCKETS,
@@ -104,7 +105,7 @@ def build_metric_families(
 
 
 def _build_member_metrics(tree: TreeView, read_counters: CounterReader) -> Iterator[MetricFamily]:
-    count = Counter((_get_agent_name(member), member.state) for member in tree.members)
+    count = Counter((member.agent, member.state) for member in tree.members)
     yield _build_gauge(
         "quaestor_members",
         "Members of an agent by state.",
@@ -114,7 +115,7 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterReader) -> Itera
             for state in (*(each.value for each in MemberState), UNKNOWN)
         ],
     )
-    members = sorted(tree.members, key=lambda member: (_get_agent_name(member), _get_member_number(member)))
+    members = sorted(tree.members, key=lambda member: (member.agent, MemberName.parse(member.member).number))
     yield _build_gauge(
         "quaestor_member_serving",
         "Whether a member serves: 1 or 0.",
@@ -125,26 +126,25 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterReader) -> Itera
         "The current state of a member; the value is always 1.",
         [MetricSample((*_build_member_labels(member), ("state", member.state)), 1) for member in members],
     )
-    counters = {
-        agent: read_counters(build_restarts_file_name(agent))
-        for agent in {_get_agent_name(member) for member in members}
-    }
+    counters = {agent: read_counters(build_restarts_file_name(agent)) for agent in {member.agent for member in members}}
     yield _build_counter(
         "quaestor_member_restarts_total",
         "Restarts of a member, by what had ended its process.",
         [
             MetricSample(
                 (*_build_member_labels(member), ("reason", kind.value)),
-                _get_counter_value(counters[_get_agent_name(member)], slot),
+                _get_counter_value(counters[member.agent], slot),
             )
             for member in members
-            for slot, kind in enumerate(RESTART_KINDS, start=(_get_member_number(member) - 1) * len(RESTART_KINDS))
+            for slot, kind in enumerate(
+                RESTART_KINDS, start=(MemberName.parse(member.member).number - 1) * len(RESTART_KINDS)
+            )
         ],
     )
 
 
 def _build_job_metrics(tree: TreeView) -> Iterator[MetricFamily]:
-    jobs = [((("agent", _get_agent_name(each)),), each.job) for each in tree.members if each.job is not None]
+    jobs = [((("agent", each.agent),), each.job) for each in tree.members if each.job is not None]
     if not jobs:
         return
     yield _build_counter(
@@ -353,15 +353,7 @@ def _build_counter(name: str, text: str, samples: Sequence[MetricSample]) -> Met
 
 
 def _build_member_labels(member: MemberView) -> Labels:
-    return (("agent", _get_agent_name(member)), ("member", member.member))
-
-
-def _get_agent_name(member: MemberView) -> str:
-    return member.member.rpartition("/")[0]
-
-
-def _get_member_number(member: MemberView) -> int:
-    return int(member.member.rpartition("/")[2])
+    return (("agent", member.agent), ("member", member.member))
 
 
 def _get_counter_value(counters: Sequence[float], slot: int) -> float:

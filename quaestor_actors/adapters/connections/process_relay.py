@@ -21,6 +21,7 @@ from typing import Self
 from quaestor_actors.adapters.machine.open_sockets import find_open_sockets
 from quaestor_actors.adapters.machine.tcp_sockets import ListeningSocket, find_peer_inode, list_listening_sockets
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util.backoff import grow_delay
 
 RECONNECT_DELAY_S = 0.005
 """The first delay after a connection that has reached another process.
@@ -168,7 +169,7 @@ async def _wait_for_accepted_inode(connection: socket.socket) -> int:
     delay_s = FIRST_POLL_DELAY_S
     while (inode := find_peer_inode(connection)) is None:
         await asyncio.sleep(delay_s)
-        delay_s *= 2
+        delay_s = grow_delay(delay_s)
     return inode
 
 

@@ -24,6 +24,7 @@ from quaestor_actors.adapters.health.grpc_health import (
 from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.util.backoff import grow_delay
 
 TCP_CHECK_INTERVAL_S = 1.0
 """The seconds between two checks by TCP."""
@@ -123,7 +124,7 @@ class LocationWatch:
                 server.report = None
                 if is_other_protocol(report.detail):
                     delay_s = max_delay_s
-                grpc_at, delay_s = self._loop.time() + delay_s, min(2 * delay_s, max_delay_s)
+                grpc_at, delay_s = self._loop.time() + delay_s, grow_delay(delay_s, max_s=max_delay_s)
             elif grpc_at < math.inf and (not accepts or self._loop.time() >= grpc_at):
                 self._grpc_watch.add(key, server.target)
                 grpc_at = math.inf

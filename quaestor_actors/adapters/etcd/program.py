@@ -13,7 +13,6 @@ from typing import Final
 
 from quaestor_actors.adapters.etcd.database import read_database_version
 from quaestor_actors.adapters.etcd.wal import read_log_version
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.etcd.advice import advise_installation
 from quaestor_actors.core.etcd.choice import (
     CONSENT_PREFIX,
@@ -25,6 +24,7 @@ from quaestor_actors.core.etcd.choice import (
     choose_installed_etcd,
 )
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.etcd_program import detect_etcd_version, find_etcds_in_path, find_packaged_etcd
 
 _LAST_START_FILE: Final = "last-start.json"

@@ -49,6 +49,7 @@ from quaestor_actors.adapters.connections.tcp import describe_connection_error, 
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.backoff import grow_delay
 
 MAX_CONNECTING_SERVICES = 128
 """The limit for services that are asked for the first time at the same time. With thousands at once, their answers
@@ -585,7 +586,7 @@ class HealthLink:
                 await self._poll(stub, name)
             else:
                 await self._poll(stub, name, for_s=delay_s)
-                delay_s = min(2 * delay_s, longest_s)
+                delay_s = grow_delay(delay_s, max_s=longest_s)
         await self._poll(stub, name)
 
     async def _read_watch_stream(self, stub: Any, name: str) -> tuple[bool, grpc.StatusCode]:
@@ -624,8 +625,9 @@ class HealthLink:
         while loop.time() < until:
             verdict = await self._check(stub, name)
             self._record_health(verdict)
-            interval = self._timing.check_interval_s if verdict.health is Health.SERVING else interval * 2
-            await asyncio.sleep(min(interval, self._timing.check_interval_s))
+            usual_s = self._timing.check_interval_s
+            interval = usual_s if verdict.health is Health.SERVING else grow_delay(interval, max_s=usual_s)
+            await asyncio.sleep(interval)
 
     async def _check_regularly(self, stub: Any) -> None:
         while True:

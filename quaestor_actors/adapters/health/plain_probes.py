@@ -45,6 +45,7 @@ from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, system_calls
+from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_retargeted_links, substitute_link_targets
 
@@ -288,7 +289,7 @@ class PlainProbe:
             if verdict.health is Health.SERVING:
                 return
             await asyncio.sleep(delay_s)
-            delay_s = min(delay_s * 2, max_delay_s)
+            delay_s = grow_delay(delay_s, max_s=max_delay_s)
 
     def _choose_next_delay(self, verdict: CheckResult) -> float:
         if verdict.health is Health.UNREACHABLE:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from quaestor_actors.adapters.connections.cookie_identity import list_own_addresses, make_identity
 from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, read_cookie
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.etcd.flags import CA_CERTIFICATE_FILE, HOST_CERTIFICATE_FILE
+from quaestor_actors.util.atomic_file import write_atomically
 
 _LOOPBACK_ADDRESSES = ("localhost", "127.0.0.1")
 

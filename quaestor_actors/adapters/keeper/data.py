@@ -11,9 +11,9 @@ from pathlib import Path
 from quaestor_actors.adapters.etcd.first_start import has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.etcd.wal import has_had_leader, has_log, read_data_owner
 from quaestor_actors.adapters.machine.file_access import access_as
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.etcd.flags import STARTED_FILE
 from quaestor_actors.core.etcd.founding import DataStatus, DiskState
+from quaestor_actors.util.atomic_file import write_atomically
 
 TICKET_BYTES = 16
 _UNTIL_NEXT_START = "until the next start"

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import Slot
 
@@ -48,7 +49,7 @@ class FloatingProcesses:
         for member in StateFile(self._directory / f"{agent}.json").load().members.values():
             # The cluster never ends a foreign process.
             if member.process is not None and not member.foreign:
-                yield member.process, Slot(agent, int(member.member_id.rpartition("/")[2]))
+                yield member.process, Slot(agent, MemberName.parse(member.member_id).number)
 
     def _iter_tagged_processes(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
         for process, tag in processes.find_tagged_processes(f"{self._directory}/").items():

@@ -14,6 +14,7 @@ from pathlib import Path
 from quaestor_actors.adapters.output.log_parts import LineQuery, build_read_error, read_inode, read_lines_in_order
 from quaestor_actors.adapters.output.rotation import build_rotated_path
 from quaestor_actors.core.member.last_error import find_error_line
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import bounded, paths
 
@@ -56,8 +57,10 @@ def find_log_paths(directory: Path) -> dict[str, Path]:
     for path in directory.glob("*-*.log"):
         agent, _, position = path.stem.rpartition("-")
         if agent and position.isdecimal():
-            found[f"{agent}/{position}"] = path
-    return dict(sorted(found.items(), key=lambda item: (item[0].rpartition("/")[0], int(item[0].rpartition("/")[2]))))
+            found[str(MemberName(agent, position))] = path
+    return dict(
+        sorted(found.items(), key=lambda item: (MemberName.parse(item[0]).agent, MemberName.parse(item[0]).number))
+    )
 
 
 def read_log_excerpt(

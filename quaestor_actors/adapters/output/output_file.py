@@ -23,6 +23,7 @@ from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.adapters.output.write_times import WriteTimeRecorder
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import bounded, mounts, system_calls
+from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.bounded import UnresponsiveError
 
 _OUTPUT_FDS = (1, 2)
@@ -71,7 +72,7 @@ def open_output(path: Path) -> int:
 
 
 def _open_to_append(path: Path) -> int:
-    descriptor = os.open(path, rotation.WRITE_FLAGS | os.O_APPEND | os.O_CREAT, rotation.PRIVATE_MODE)
+    descriptor = os.open(path, rotation.WRITE_FLAGS | os.O_APPEND | os.O_CREAT, PRIVATE_MODE)
     os.set_blocking(descriptor, True)
     return descriptor
 
@@ -339,7 +340,7 @@ def move_output(removed: int, path: Path, start: int = 0) -> None:
     """Move the content of an unlinked file, from `start` on, to the file that is at its path now."""
     if os.fstat(removed).st_size == 0:
         return
-    target = os.open(path, rotation.WRITE_FLAGS | os.O_CREAT, rotation.PRIVATE_MODE)
+    target = os.open(path, rotation.WRITE_FLAGS | os.O_CREAT, PRIVATE_MODE)
     try:
         end = os.lseek(target, 0, os.SEEK_END)
         try:
@@ -357,7 +358,7 @@ def _restore_name(renamed: int, name: Path, path: Path) -> None:
     """Give a renamed file its previous name back, empty, and leave a copy of its content under the new name."""
     kept = name.with_name(f"{name.name}.new")
     flags = rotation.WRITE_FLAGS | os.O_CREAT | os.O_TRUNC
-    target = os.open(kept, flags, rotation.PRIVATE_MODE)
+    target = os.open(kept, flags, PRIVATE_MODE)
     try:
         copied = rotation.copy_content(renamed, target)
         name.rename(path)

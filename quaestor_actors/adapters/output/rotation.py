@@ -12,9 +12,9 @@ from pathlib import Path
 
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.util import paths
+from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.bounded import NO_ANSWER
 
-PRIVATE_MODE = 0o600
 WRITE_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 """The flags to open a file in the log directory. It follows no link, and a pipe of that name does not block it."""
 _MIN_KEPT_BYTES = 1_000_000

@@ -22,8 +22,9 @@ from math import inf
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
-from quaestor_actors.adapters.output.rotation import PRIVATE_MODE, WRITE_FLAGS, build_rotated_path
+from quaestor_actors.adapters.output.rotation import WRITE_FLAGS, build_rotated_path
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 
 MAX_CHECK_GAP_S = 10.0
@@ -297,7 +298,7 @@ class WriteTimeRecorder:
         # The log may have got its first lines since the last check.
         self._last_entry = (now - MAX_CHECK_GAP_S / 2 if is_known else since, 0)
         self._entry_count = 1
-        _replace_file(self._path, self._header.to_bytes() + _INDEX_ENTRY.pack(*self._last_entry))
+        write_atomically(self._path, self._header.to_bytes() + _INDEX_ENTRY.pack(*self._last_entry))
 
     def _has_previous_content(self, rotated: os.stat_result) -> bool:
         """Return whether somebody has renamed the log, or has copied it before it was emptied."""
@@ -322,7 +323,7 @@ class WriteTimeRecorder:
             self._rewrite_index_file(content[1].thin_out(now, max_entries))
 
     def _rewrite_index_file(self, entries: OffsetIndex) -> None:
-        _replace_file(self._path, self._header.to_bytes() + entries.to_bytes())
+        write_atomically(self._path, self._header.to_bytes() + entries.to_bytes())
         self._entry_count = len(entries.times)
 
     def _write_at_offset(self, data: bytes, offset: int) -> None:
@@ -342,20 +343,6 @@ def _stat_or_none(path: Path) -> os.stat_result | None:
         return paths.stat(path)
     except OSError:
         return None
-
-
-def _replace_file(path: Path, data: bytes) -> None:
-    """Write a file whole or not at all."""
-    unfinished = path.with_name(f"{path.name}.new")
-    file = os.open(unfinished, WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
-    try:
-        _write_whole(file, data, 0)
-    except OSError:
-        unfinished.unlink()
-        raise
-    finally:
-        os.close(file)
-    unfinished.replace(path)
 
 
 def _write_whole(file: int, data: bytes, offset: int) -> None:

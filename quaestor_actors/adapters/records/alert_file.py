@@ -8,13 +8,13 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.alerts.delivery import PendingNotification
 from quaestor_actors.core.alerts.incidents import Incident
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.atomic_file import write_atomically
 
 ALERT_FILE_NAME = "alerts.json"
 """The name of the file, which is in the cluster's log directory."""

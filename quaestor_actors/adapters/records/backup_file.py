@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.backup.contents import Backup, describe_loss
 from quaestor_actors.core.backup.file_format import (
     FILE_PREFIX,
@@ -19,6 +18,7 @@ from quaestor_actors.core.backup.file_format import (
     parse_header,
 )
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.util.atomic_file import write_atomically
 
 _MAGIC_BYTES_BY_COMPRESSOR = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
 """The first bytes of the files of each compression program."""

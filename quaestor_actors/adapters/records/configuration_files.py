@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.atomic_file import write_replacement
 
 
 def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
@@ -19,38 +19,21 @@ def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
         OperationError: a file cannot be written. All are written under other names first, so no file has changed then.
     """
     model = next(iter(contents))
-    unfinished: list[tuple[str, str]] = []
+    unfinished: dict[Path, Path] = {}
     file = model
     try:
         for file, content in contents.items():
             if not file.exists() or file.read_bytes() != content:
-                place = os.path.realpath(file)
-                Path(place).parent.mkdir(parents=True, exist_ok=True)
-                unfinished.append((_write_temporary_file(place, content, file if file.exists() else model), place))
-        while unfinished:
-            os.replace(*unfinished[0])  # noqa: PTH105 - two texts
-            unfinished.pop(0)
+                target = Path(os.path.realpath(file))
+                target.parent.mkdir(parents=True, exist_ok=True)
+                found = (file if file.exists() else model).stat()
+                unfinished[target] = write_replacement(
+                    target, content, mode=found.st_mode, owner=(found.st_uid, found.st_gid), is_synced=True
+                )
+        for target, temporary in unfinished.items():
+            temporary.replace(target)
     except OSError as error:
         raise OperationError(f"{file} cannot be written: {error.strerror or error}") from error
     finally:
-        for temporary, _ in unfinished:
-            os.unlink(temporary)  # noqa: PTH108 - a text
-
-
-def _write_temporary_file(place: str, content: bytes, model: Path) -> str:
-    """Write a temporary file next to a path, with the owner and mode of `model`; return its name."""
-    directory, name = os.path.split(place)
-    descriptor, temporary = tempfile.mkstemp(prefix=f".{name}.", dir=directory)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(content)
-            file.flush()
-            found = model.stat()
-            os.fchown(descriptor, found.st_uid, found.st_gid)
-            os.fchmod(descriptor, found.st_mode)
-            # After a loss of power the file has either content, and is not empty.
-            os.fsync(descriptor)
-    except OSError:
-        os.unlink(temporary)  # noqa: PTH108 - a text
-        raise
-    return temporary
+        for temporary in unfinished.values():
+            temporary.unlink(missing_ok=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.job.record import JobHistory, format_job_record, parse_job_record
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.atomic_file import write_atomically
 
 
 class JobFile:

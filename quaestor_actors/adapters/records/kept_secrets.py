@@ -17,14 +17,11 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.adapters.records.runtime_directory import (
-    find_home_directory,
-    make_private_directory,
-    write_atomically,
-)
+from quaestor_actors.adapters.records.runtime_directory import find_home_directory, make_private_directory
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, mounts, paths
+from quaestor_actors.util.atomic_file import write_atomically
 
 SECRETS_DIRECTORY_NAME = "secrets"
 """The name of the secrets' directory, which is in the cluster's runtime directory."""

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.util.atomic_file import write_atomically
 
 LEASE_FILE_NAME = "registry.lease"
 

@@ -177,39 +177,6 @@ def make_directories(directory: Path) -> None:
             subdirectory.mkdir(mode=0o755, exist_ok=True)
 
 
-def write_atomically(path: Path, content: str | bytes, *, is_synced: bool = False) -> None:
-    """Replace the whole content of a file, with mode 0600. Readers see the old content or the new, never a part.
-
-    Args:
-        path: the file.
-        content: the new content; text is written as UTF-8.
-        is_synced: whether to wait for the disk, so that this also holds after a loss of power. Files that mean nothing
-            after a reboot need not wait.
-
-    Raises:
-        OSError: the file still has its old content, and no temporary file is left.
-    """
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-    try:
-        descriptor = os.open(temporary, flags, 0o600)
-    except FileExistsError:
-        # It is from a killed process with the same pid, or it is a link, which must not be followed.
-        temporary.unlink()
-        descriptor = os.open(temporary, flags, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(content.encode() if isinstance(content, str) else content)
-            if is_synced:
-                file.flush()
-                os.fsync(descriptor)
-        temporary.replace(path)
-    except OSError:
-        # The next process uses a name with another pid, so this file would stay for ever.
-        temporary.unlink(missing_ok=True)
-        raise
-
-
 class LauncherLock:
     """The lock of a cluster's launcher. It ends with the process that took it."""
 

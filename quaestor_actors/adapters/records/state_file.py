@@ -17,7 +17,6 @@ from types import MappingProxyType
 from typing import Any
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
@@ -32,6 +31,7 @@ from quaestor_actors.core.member.state import (
     to_successor_id,
 )
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util.atomic_file import write_atomically
 
 FORMAT_VERSION = 3
 

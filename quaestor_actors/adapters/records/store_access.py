@@ -13,9 +13,9 @@ import socket
 from collections.abc import Mapping
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.atomic_file import write_atomically
 
 TIMEOUT_S = 10.0
 _BINARY_SAFE_ENCODING = "latin-1"

@@ -7,8 +7,8 @@ import logging
 from dataclasses import asdict
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.restart import Takeovers
+from quaestor_actors.util.atomic_file import write_atomically
 
 log = logging.getLogger(__name__)
 

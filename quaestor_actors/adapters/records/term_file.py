@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.hosts.grants import LeaseTerm
 from quaestor_actors.core.spec import Slot
+from quaestor_actors.util.atomic_file import write_atomically
 
 TERM_FILE_NAME = "floating.term"
 

@@ -10,8 +10,8 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.atomic_file import write_atomically
 
 USAGE_DIRECTORY_NAME = "usage"
 """The name of the samples' directory, which is in the cluster's log directory."""

@@ -19,7 +19,6 @@ from quaestor_actors.cli.options import config_option
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import ask_root
-from quaestor_actors.operations.views.text import SECONDS_PER_MINUTE
 
 MAX_SEED = 2**31
 
@@ -87,7 +86,7 @@ def chaos(
         outcome = run_chaos_plan(
             cluster,
             islice(generate_steps(seed, faults, first=first), count),
-            seconds=minutes * SECONDS_PER_MINUTE,
+            seconds=minutes * 60,
             print_line=_print_progress,
         )
         evidence = str(cluster.keep_evidence()) if outcome.failed_checks else None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import click
@@ -15,6 +14,7 @@ from quaestor_actors.cli.new_configuration import (
     format_config_option,
 )
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.atomic_file import PRIVATE_MODE, write_atomically
 
 SOURCE_TOOLS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker-compose")
 
@@ -56,7 +56,9 @@ def import_(
     found = import_configuration(files, kind=kind, profile=profile)
     name = name or sanitize_name(found.name) or "cluster"
     is_private = not found.sources.are_public
-    _write_atomically(file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private)
+    _write_configuration(
+        file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private
+    )
     counts = (
         f"{_format_count(len(found.agents), 'agent')} from {_format_count(found.program_count, 'program')} of "
         f"{found.tool}"
@@ -75,17 +77,10 @@ def _format_count(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _write_atomically(file: Path, text: str, *, is_private: bool) -> None:
+def _write_configuration(file: Path, text: str, *, is_private: bool) -> None:
     """Write the file atomically, because a running cluster may watch it."""
-    new = file.with_name(f".{file.name}.{os.getpid()}")
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if is_private else 0o666)
-        try:
-            with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
-                stream.write(text)
-            new.replace(file)
-        finally:
-            new.unlink(missing_ok=True)
+        write_atomically(file, text, mode=PRIVATE_MODE if is_private else None)
     except OSError as error:
         raise OperationError(f"cannot write {file}: {error.strerror}; name another directory with -c") from error

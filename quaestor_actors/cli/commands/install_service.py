@@ -11,7 +11,6 @@ import shlex
 import stat
 import sys
 import sysconfig
-import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,6 +41,7 @@ from quaestor_actors.core.tree.readiness import (
 )
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.directory_names import find_current_directory
 
 PROGRAM_NAME = "quaestor"
@@ -396,27 +396,13 @@ def write_unit(path: Path, text: str, *, force: bool) -> bool:
         if os.path.lexists(path) and not force:
             raise ConflictError(f"{path} exists and is different: compare with --output -, or replace it with --force")
         make_directories(path.parent)
-        _write_atomically(path, text)
+        # systemd warns about a unit that not every user can read.
+        write_atomically(path, text, mode=0o644, is_synced=True)
     except OSError as error:
         raise OperationError(
             f"cannot write {path}: {error.strerror}; run as root, or use --user, or choose a file with --output"
         ) from error
     return True
-
-
-def _write_atomically(path: Path, text: str) -> None:
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    try:
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            file.write(text)
-            # systemd warns about a unit that not every user can read.
-            os.fchmod(descriptor, 0o644)
-            file.flush()
-            os.fsync(descriptor)
-        Path(temporary).replace(path)
-    except BaseException:
-        Path(temporary).unlink()
-        raise
 
 
 def list_next_steps(service: SystemdService, path: Path) -> list[str]:

@@ -188,7 +188,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
 
 def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
     # The tree shows members of a removed agent until they have ended.
-    known = {each.agent for each in tree.agents} | {each.member.rpartition("/")[0] for each in tree.members}
+    known = {each.agent for each in tree.agents} | {each.agent for each in tree.members}
     for name, pid in find_unconfigured_members(known, directory / "agents").items():
         yield Finding(
             check="orphans",
@@ -266,7 +266,7 @@ def _has_different_cookie(file: Path, digits: str) -> bool:
 def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
     """Yield a finding for each actor or member that is close to its limit of open descriptors."""
     actors = [(each.name, each.pid, "") for each in tree.actors]
-    members = [(each.member, each.pid, each.member.rpartition("/")[0]) for each in tree.members]
+    members = [(each.member, each.pid, each.agent) for each in tree.members]
     for name, pid, agent in (*actors, *members):
         used, most = (0, 1) if pid is None else _count_descriptors(pid)
         if used < _DESCRIPTOR_ALERT_SHARE * most:

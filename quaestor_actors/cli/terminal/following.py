@@ -27,6 +27,7 @@ from quaestor_actors.operations.waiting.goals import (
 from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, judge_change
 from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
+from quaestor_actors.util.backoff import grow_delay
 
 DEFAULT_TIMEOUT_S = 60.0
 """The default number of seconds that a command waits for its members to reach their goals."""
@@ -114,7 +115,7 @@ def _poll_until_done(
             _show_progress(tuple(hosts.values()), outcome, left_s, progress)
             show_at = time.monotonic() + POLL_INTERVAL_S
         time.sleep(delay_s if left_s is None else min(delay_s, left_s))
-        delay_s = min(POLL_INTERVAL_S, 2 * delay_s)
+        delay_s = grow_delay(delay_s, max_s=POLL_INTERVAL_S)
 
 
 def _try_fetch_hosts(change: RequestedChange, cluster: str, progress: ProgressReporter) -> dict[str, HostView]:

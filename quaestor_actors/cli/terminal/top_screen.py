@@ -10,16 +10,10 @@ from textwrap import wrap
 from typing import NamedTuple
 
 from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.operations.views.listing import OutputListing, render_line, render_table
-from quaestor_actors.operations.views.text import (
-    ELLIPSIS,
-    escape_unprintable,
-    format_duration,
-    format_state,
-    measure_width,
-    truncate,
-)
+from quaestor_actors.operations.views.text import ELLIPSIS, escape_unprintable, format_state, measure_width, truncate
 from quaestor_actors.operations.views.top import SortBy, TopRow
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, ClassVar, Final
 
+from quaestor_actors.core.member_name import MemberName
+
 Document = Mapping[str, Any]
 FilterRule = Callable[[Any], Any]
 """A function that returns the part of a value that the token may see."""
@@ -217,7 +219,7 @@ class AnswerFilter:
         return name.lower() in self._own_agents
 
     def _is_own_member(self, name: str) -> bool:
-        return self._is_own_agent(name.rpartition("/")[0])
+        return self._is_own_agent(MemberName.parse(name).agent)
 
     def _is_own_actor(self, name: str) -> bool:
         return (found := _ACTOR_NAME_PATTERN.fullmatch(name)) is not None and self._is_own_agent(found[1])

@@ -75,6 +75,7 @@ from quaestor_actors.core.member.state import (
     strip_successor_suffix,
     to_successor_id,
 )
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import AutoShutdown, Strategy
 
 GroupStep = tuple[AgentState, tuple[Effect, ...]]
@@ -83,7 +84,7 @@ RELEASED_REASON = "another member needs its port or its data"
 
 def list_member_names(agent_type: str, count: int) -> list[str]:
     """Return the ids of an agent's members: `TYPE/1` ... `TYPE/count`."""
-    return [f"{agent_type}/{number}" for number in range(1, count + 1)]
+    return [str(MemberName.build(agent_type, number)) for number in range(1, count + 1)]
 
 
 def create_group(configured_members: Mapping[str, str]) -> AgentState:

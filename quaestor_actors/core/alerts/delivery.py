@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from quaestor_actors.core.alerts.message import AlertMessage
+from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RETRY_DELAY_S = 5.0
 MAX_RETRY_DELAY_S = 300.0
@@ -98,7 +99,7 @@ def record_failure(
     notification = next(each for each in outbox.notifications if each.number == outbox.in_flight_number)
     if at - notification.at >= MAX_MESSAGE_AGE_S:
         return record_delivery(outbox), False
-    delay_s = max(wait_s, min(MAX_RETRY_DELAY_S, FIRST_RETRY_DELAY_S * 2.0 ** min(notification.tries, 10)))
+    delay_s = max(wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=notification.tries))
     again = replace(notification, tries=notification.tries + 1, problem=problem, due_at=now + delay_s)
     notifications = tuple(again if each is notification else each for each in outbox.notifications)
     return replace(outbox, notifications=notifications, in_flight_number=None), True

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
 
@@ -101,7 +102,7 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
     """
     incident = alert.incident
     is_over = alert.action is AlertAction.RESOLVE
-    duration = _format_duration(at - incident.since) if is_over else ""
+    duration = format_duration(at - incident.since, in_sentence=True) if is_over else ""
     kind = incident.kind if is_over else alert.conditions[0].kind
     subjects = incident.subjects if is_over else tuple(condition.subject for condition in alert.conditions)
     auxiliary, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
@@ -159,11 +160,3 @@ def _suggest_command(incident: Incident, kind: IncidentKind, cluster: str) -> st
 
 def _format_time(at: float) -> str:
     return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def _format_duration(seconds: float) -> str:
-    minutes, rest = divmod(max(0, int(seconds)), 60)
-    hours, minutes = divmod(minutes, 60)
-    if hours:
-        return f"{hours} h {minutes} min"
-    return f"{minutes} min" if minutes else f"{rest} s"

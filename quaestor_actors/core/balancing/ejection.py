@@ -15,6 +15,8 @@ from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
+from quaestor_actors.util.backoff import grow_delay
+
 ERROR_RATE_MARGIN = 0.05
 ODDS_RATIO = 2.0
 """The factor by which the odds of an error must be higher, in addition to the margin between the error rates."""
@@ -367,7 +369,7 @@ class EjectionTracker(Generic[K]):
             ejection = Ejection(
                 since=last.since, own_calls=last.own_calls.add(own), sibling_calls=last.sibling_calls.add(siblings)
             )
-            self._eject(key, ejection, siblings, min(2 * restriction.delay_s, MAX_DELAY_S), now)
+            self._eject(key, ejection, siblings, grow_delay(restriction.delay_s, max_s=MAX_DELAY_S), now)
             return
         if key in self.shares:
             # Its failures before the probation no longer describe it.

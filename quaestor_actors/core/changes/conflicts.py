@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from posixpath import basename
 
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 
 
@@ -67,8 +68,8 @@ def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) ->
         while taker in needs and taker not in seen:
             seen.add(taker)
             path.add(taker)
-            holder, agent = needs[taker], taker.rpartition("/")[0]
-            if holder.rpartition("/")[0] != agent or holder not in after or holder in path:
+            holder, agent = needs[taker], MemberName.parse(taker).agent
+            if MemberName.parse(holder).agent != agent or holder not in after or holder in path:
                 yield MemberConflict(member=holder, agent=agent, reason=f"{taker} needs port {after[taker]}")
                 break
             taker = holder

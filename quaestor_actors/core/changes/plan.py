@@ -11,6 +11,7 @@ from quaestor_actors.core.changes.differences import ValueChange, describe_chang
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, has_other_members, read_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
@@ -119,8 +120,8 @@ def summarize_actions(actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
     """Return actions for people: one for all members of an agent that change alike, if there are more than a few."""
     alike: dict[tuple[str, str, str, str], list[PlanAction]] = {}
     for action in actions:
-        agent, _, number = action.subject.rpartition("/")
-        alike.setdefault((agent or number, action.verb, action.detail, action.effect), []).append(action)
+        agent, suffix = MemberName.parse(action.subject)
+        alike.setdefault((agent or suffix, action.verb, action.detail, action.effect), []).append(action)
     return tuple(
         each
         for (agent, *_), group in alike.items()
@@ -129,7 +130,7 @@ def summarize_actions(actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
 
 
 def _merge_member_actions(agent: str, group: Sequence[PlanAction]) -> PlanAction:
-    numbers = format_ranges(sorted(int(action.subject.rpartition("/")[2]) for action in group))
+    numbers = format_ranges(sorted(MemberName.parse(action.subject).number for action in group))
     return replace(group[0], subject=f"{agent}/{numbers} ({len(group)} members)")
 
 

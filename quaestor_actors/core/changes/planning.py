@@ -15,6 +15,7 @@ from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflict
 from quaestor_actors.core.changes.order import TrialRisk, order_steps
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ConfigurationChange, StepKind, describe_steps
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
@@ -137,7 +138,9 @@ def _with_local_floating_members(spec: ClusterSpec, members: Mapping[str, Runnin
     """Return a specification with the floating members that run here. Their tokens do not matter for a plan."""
 
     def place(agent: AgentSpec) -> AgentSpec:
-        numbers = tuple(n for n in range(1, agent.process_count + 1) if f"{agent.agent_type}/{n}" in members)
+        numbers = tuple(
+            n for n in range(1, agent.process_count + 1) if str(MemberName.build(agent.agent_type, n)) in members
+        )
         return replace(agent, numbers=numbers, tokens=numbers)
 
     return replace(spec, agents=tuple(each if each.floating is None else place(each) for each in spec.agents))
@@ -165,7 +168,7 @@ def _add_digest(found: ChangePlan, old: ClusterSpec, new: ClusterSpec) -> Change
 
 
 def _parse_agent_name(subject: str) -> str:
-    return subject.rpartition("/")[0] or subject
+    return MemberName.parse(subject).agent or subject
 
 
 class _ChangePlanner:
@@ -248,8 +251,8 @@ class _ChangePlanner:
 
     def _explain_gap(self, member: str) -> str:
         """Return why a member must stop before its new process starts; empty: it gets a successor, or is removed."""
-        name, _, digits = member.rpartition("/")
-        old, new, number = self._old_agents[name], self._new_agents[name], int(digits)
+        name = MemberName.parse(member)
+        old, new, number = self._old_agents[name.agent], self._new_agents[name.agent], name.number
         if member in self._conflicts_by_subject:
             return self._conflicts_by_subject[member].reason
         if number > new.process_count:
@@ -335,7 +338,7 @@ class _ChangePlanner:
         if not (why := self._explain_gap(action.subject) if name in self._old_agents else explain_no_successor(agent)):
             is_shared = (
                 member.shares_port
-                and member.port == build_launch_spec(agent, int(action.subject.rpartition("/")[2])).port
+                and member.port == build_launch_spec(agent, MemberName.parse(action.subject).number).port
             )
             return replace(action, effect=_SHARED_PORT_EFFECT if is_shared else OVERLAP_EFFECT)
         is_only = agent.process_count <= agent.recycling.max_unavailable

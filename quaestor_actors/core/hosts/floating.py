@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from quaestor_actors.core.agent.launch import compute_fingerprints
 from quaestor_actors.core.agent.state import MembersReconfigured
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
 
@@ -39,8 +40,8 @@ def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
 
 def parse_slots(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
     """Return the slots of members, by their names. Members of agents other than `agents` are left out."""
-    named = (member.rpartition("/") for member in members)
-    return frozenset(Slot(agent, int(number)) for agent, _, number in named if agent in agents)
+    named = map(MemberName.parse, members)
+    return frozenset(Slot(name.agent, name.number) for name in named if name.agent in agents)
 
 
 def find_last_applied_grant(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:

@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable, Sequence
 from difflib import SequenceMatcher
 
+from quaestor_actors.core.member_name import MemberName
+
 _MAX_LISTED_NAMES = 8
 """The maximum number of names that a message lists."""
 _MIN_SIMILARITY = 0.7
@@ -23,12 +25,12 @@ def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = 
         agents: those that may have no members.
     """
     known = list(members)
-    kinds = list(dict.fromkeys((*agents, *(each.rpartition("/")[0] for each in known))))
-    agent = unknown.rpartition("/")[0].lower()
+    kinds = list(dict.fromkeys((*agents, *(MemberName.parse(each).agent for each in known))))
+    agent = MemberName.parse(unknown).agent.lower()
     if "," in unknown:
         return "Names are separated by spaces"
     # pm2 numbers its processes.
-    if siblings := [each for each in known if unknown.isdecimal() or each.rpartition("/")[0].lower() == agent]:
+    if siblings := [each for each in known if unknown.isdecimal() or MemberName.parse(each).agent.lower() == agent]:
         return f"Its members: {format_name_list(siblings)}"
     there = f"Its agents: {format_name_list(kinds)}" if kinds else "It has no agents"
     parts = _NUMBERED_NAME_PATTERN.fullmatch(unknown)

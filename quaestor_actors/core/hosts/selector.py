@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from quaestor_actors.core.member_name import MemberName
+
 ALL_HOSTS = "*"
 ALL_SELECTORS = frozenset({"*", "all"})
 """Selectors that name every member, unless an agent has that name."""
@@ -40,8 +42,8 @@ def expand_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[st
     known = list(agents)
     found: dict[str, None] = {}
     for selector in selectors:
-        agent, slash, number = selector.rpartition("/")
-        name = f"{match_spelling(agent, known)}/{number}" if slash else match_spelling(selector, known)
+        agent, suffix = MemberName.parse(selector)
+        name = str(MemberName(match_spelling(agent, known), suffix)) if agent else match_spelling(selector, known)
         found.update(dict.fromkeys(known if name.lower() in ALL_SELECTORS and name not in known else [name]))
     return list(found)
 
@@ -49,13 +51,13 @@ def expand_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[st
 def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSelection:
     """Return the members that the selectors name."""
     known = list(members)
-    agents = list(dict.fromkeys(name.rpartition("/")[0] for name in known))
+    agents = list(dict.fromkeys(MemberName.parse(name).agent for name in known))
     chosen: dict[str, None] = {}
     unknown_selectors = []
     for selector in selectors:
         names = expand_selectors([selector], agents)
         wanted = {*names, *(name.removesuffix("/*") for name in names)}
-        found = [name for name in known if name in names or name.rpartition("/")[0] in wanted]
+        found = [name for name in known if name in names or MemberName.parse(name).agent in wanted]
         chosen.update(dict.fromkeys(found))
         if not found:
             unknown_selectors.append(selector)
@@ -102,8 +104,8 @@ def split_selector(text: str, hosts: Iterable[str]) -> tuple[str, str | None]:
 
 def build_member_sort_key(member: str) -> tuple[str, int]:
     """Return the key by which members are sorted: `Worker/2` comes before `Worker/10`."""
-    agent, _, number = member.rpartition("/")
-    return agent, int(number or 0)
+    name = MemberName.parse(member)
+    return name.agent, name.number if name.suffix else 0
 
 
 def qualify_with_host(name: str, host: str) -> str:

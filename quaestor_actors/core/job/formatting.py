@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.job.record import JobRun, JobRunOutcome
 
 if TYPE_CHECKING:
     from quaestor_actors.core.job.record import JobHistory
 
-_MINUTE_S: Final = 60
-_HOUR_S: Final = 3600
 _OUTCOME_PHRASES: Final[dict[str, str]] = {
     JobRunOutcome.UNKNOWN: "ended",
     JobRunOutcome.SUCCEEDED: "succeeded",
@@ -19,22 +18,12 @@ _OUTCOME_PHRASES: Final[dict[str, str]] = {
 }
 
 
-def format_duration(seconds: float) -> str:
-    """Return the duration of a run: `0.25 s`, `12 min 5 s`, `3 h 20 min`."""
-    if seconds < _MINUTE_S:
-        return f"{seconds:.2f} s" if seconds < 1 else f"{seconds:.1f} s"
-    whole = round(seconds)
-    if whole < _HOUR_S:
-        return f"{whole // _MINUTE_S} min {whole % _MINUTE_S} s"
-    return f"{whole // _HOUR_S} h {whole % _HOUR_S // _MINUTE_S} min"
-
-
 def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
     """Return a run in one line: `run 7 failed after 2.1 s: exited with code 3 (last output: no space)`."""
     if run.outcome == JobRunOutcome.RUNNING:
         return f"run {run.number}, {run.reason}"
     phrase = _OUTCOME_PHRASES.get(run.outcome, f"was {run.outcome}")
-    took = "" if run.duration_s is None else f" after {format_duration(run.duration_s)}"
+    took = "" if run.duration_s is None else f" after {format_duration(run.duration_s, in_sentence=True)}"
     why = "" if run.outcome == JobRunOutcome.SUCCEEDED else f": {run.reason}"
     output = f" (last output: {run.output})" if with_output and run.output not in run.reason else ""
     return f"run {run.number} {phrase}{took}{why}{output}"

@@ -67,6 +67,7 @@ from quaestor_actors.core.peers.session_state import (
 from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, FollowingFailed, LeaseFailed, StoreChanged
+from quaestor_actors.util.backoff import grow_delay
 
 ERROR_CLEAR_DELAY_S = 3.0
 """The seconds without a failed change of the store after which the last error is cleared."""
@@ -249,7 +250,7 @@ def _handle_change_outcome(state: PeersSession, event: StoreChanged | ChangeFail
     else:
         # The current content is in the store already, and the watch has yet to deliver it. Or a failed change was made
         # all the same, or will be: then its conditions do not hold for the next one.
-        delay_s = min(max(FIRST_RETRY_S, 2 * local.retry_delay_s), MAX_RETRY_S)
+        delay_s = max(FIRST_RETRY_S, grow_delay(local.retry_delay_s, max_s=MAX_RETRY_S))
         if isinstance(event, ChangeFailed) and event.is_refused:
             state, refused, _ = _refuse_pending_joins(state.with_local_member(number, local), (number,), event.reason)
             if refused:

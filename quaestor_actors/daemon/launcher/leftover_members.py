@@ -15,6 +15,7 @@ from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.hosts.selector import build_member_sort_key
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.daemon.launcher import stop_file
 from quaestor_actors.daemon.launcher.stop_file import StopRecord
@@ -60,7 +61,9 @@ def select_ending_with_cluster(directory: Path, members: Mapping[int, str]) -> d
     """Return those members, by pid, that `clusterShutdownAction: Kill` names."""
     records = stop_file.read_stop_records(directory)
     return {
-        pid: name for pid, name in members.items() if records.get(_get_agent_name(name), StopRecord()).ends_with_cluster
+        pid: name
+        for pid, name in members.items()
+        if records.get(MemberName.parse(name).agent, StopRecord()).ends_with_cluster
     }
 
 
@@ -102,7 +105,7 @@ def end_unsupervised_members(
     _end_orphans(directory, set(members.values()))
     if not living and not is_alive(directory):
         # With their supervisors' state files, the next cluster would take their ends for failures.
-        for agent in set(map(_get_agent_name, members.values())):
+        for agent in {MemberName.parse(member).agent for member in members.values()}:
             (directory / "agents" / f"{agent}.json").unlink(missing_ok=True)
     return {each.watched_process.process.pid: each.name for each in living}
 
@@ -178,11 +181,7 @@ class _LeftoverMember:
 
     @property
     def agent(self) -> str:
-        return _get_agent_name(self.name)
-
-
-def _get_agent_name(member: str) -> str:
-    return member.rpartition("/")[0]
+        return MemberName.parse(self.name).agent
 
 
 def _watch_agent_members(agents: Container[str], agents_directory: Path) -> list[_LeftoverMember]:

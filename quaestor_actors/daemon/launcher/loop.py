@@ -45,6 +45,7 @@ from quaestor_actors.core.changes import plan
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.diagnosis.problems import build_kill_command, describe_leftover_members
 from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import readiness
@@ -208,7 +209,7 @@ class LauncherLoop:
         try:
             # A signal that stops this process from now on must also end the members of a killed launcher.
             with SignalPipe() as signals:
-                running = {name.rpartition("/")[0] for name in find_live_members(self._agents_directory).values()}
+                running = {MemberName.parse(name).agent for name in find_live_members(self._agents_directory).values()}
                 self._deploys.choose_start_spec(running)
                 try:
                     self._prepare_launch()

@@ -26,6 +26,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
 )
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.mounts import is_on_root_disk
 
@@ -198,7 +199,7 @@ class RuntimeFiles:
         # The pid comes last: a command that finds it finds the other files, too.
         for name in sorted(self._contents_by_name, key=ADMIN_PID_NAME.__eq__):
             if not self._is_intact(name):
-                runtime_directory.write_atomically(self._directory / name, self._contents_by_name[name])
+                write_atomically(self._directory / name, self._contents_by_name[name])
 
     def _check_owner(self) -> None:
         """Raise a ConflictError if another launcher has taken the directory, and runs the cluster."""

@@ -10,6 +10,7 @@ from quaestor_actors.core.changes.leaving import LeavingAgents
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange, StepKind
 from quaestor_actors.core.member.state import TERMINAL_STATES
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
@@ -72,7 +73,7 @@ class ChangeRunner:
         if after is before:
             return set(), None
         staged = (name for name in after.stages if after.get_agent_stage(name) != before.get_agent_stage(name))
-        released = (member.rpartition("/")[0] for member in after.released_members - before.released_members)
+        released = (MemberName.parse(member).agent for member in after.released_members - before.released_members)
         names = set(cluster.agents) if after.failure else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
 

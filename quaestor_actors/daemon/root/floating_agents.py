@@ -90,7 +90,7 @@ class FloatingAgents:
             slot.agent
             for agent in list_placeable_agents(self._plans.spec)
             for slot in agent.slots
-            if places.get(f"{slot.agent}/{slot.number}", host) == host
+            if places.get(slot.member_name, host) == host
             and (slot not in self._grant.tokens_by_slot or self._applied_grants.get(slot.agent) != self._grant.number)
         }
 

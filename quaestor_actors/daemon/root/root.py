@@ -96,6 +96,7 @@ from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.hosts.membership import ROOT_CAPABILITY
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import LOAD_BALANCER, ClusterSpec, Condition
 from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
@@ -585,7 +586,7 @@ class RootSupervisor(ProcessActor):
     def _dispatch_command(self, request: CommandRequest) -> CommandReply:
         chosen = selector.select_members(request.selectors, self._view.members)
         for name, agent in self._plans.agents.items():
-            members = tuple(m for m in chosen.members if m.rpartition("/")[0] == agent.agent_type)
+            members = tuple(m for m in chosen.members if MemberName.parse(m).agent == agent.agent_type)
             if (
                 not members
                 or chosen.unknown_selectors

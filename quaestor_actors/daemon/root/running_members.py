@@ -31,7 +31,7 @@ def describe_members(
     """
     agents, found = index_by_type(new_spec.agents), {}
     for each in members:
-        name = each.member.rpartition("/")[0]
+        name = each.agent
         has_ended_itself = each.completed or each.failed_at == each.since
         is_stopped = (
             each.state == MemberState.STOPPED

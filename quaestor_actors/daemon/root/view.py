@@ -25,6 +25,7 @@ from quaestor_actors.core.etcd.agent import ETCD_MEMBER
 from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.tree import cluster_agents, silence
@@ -249,7 +250,7 @@ class RootView:
         )
         # The configuration does not say which floating members run here, so all their numbers count.
         wanted = {
-            f"{agent.agent_type}/{number}": agent
+            str(MemberName.build(agent.agent_type, number)): agent
             for agent in self._plans.changes.desired_spec.agents
             for number in range(1, agent.process_count + 1)
         }
@@ -277,9 +278,7 @@ class RootView:
             api_url=None if self._plans.spec.api is None else self._plans.spec.api.url,
             to_add=tuple(name for name in expected if name not in self.members),
             to_remove=tuple(name for name in self.members if name not in wanted),
-            floating=tuple(
-                f"{slot.agent}/{slot.number}" for each in list_placeable_agents(self._plans.spec) for slot in each.slots
-            ),
+            floating=tuple(slot.member_name for each in list_placeable_agents(self._plans.spec) for slot in each.slots),
         )
 
     def _format_xds_address(self) -> str | None:
@@ -319,7 +318,7 @@ class RootView:
 
 
 def _get_supervisor_name(member: str) -> str:
-    return format_supervisor_name(member.rpartition("/")[0])
+    return format_supervisor_name(MemberName.parse(member).agent)
 
 
 def _has_actor_changed(new: ActorView, old: ActorView | None) -> bool:

@@ -19,6 +19,7 @@ from quaestor_actors.cluster.join_request import ETCD_VARIABLE
 from quaestor_actors.core.backup import changes, elections
 from quaestor_actors.core.backup.contents import Backup, JobName
 from quaestor_actors.core.job.record import JobHistory, format_job_record, restore_record
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.peers.group import RESTORE_CANDIDATE
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.queries.backup import list_floating_members, list_members
@@ -112,7 +113,7 @@ def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
         raise ConflictError(f"{space_problem}: {SPACE_REMEDY}; nothing was restored")
     # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
     jobs = {*stored.jobs, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
-    claimed = {f"{slot.agent}/{slot.number}" for slot in stored.claims if slot.agent not in jobs}
+    claimed = {slot.member_name for slot in stored.claims if slot.agent not in jobs}
     return replace(
         plan,
         other_started_members=tuple(sorted(claimed - plan.restarted_members.keys())),
@@ -127,7 +128,7 @@ def _plan_cluster_restore(backup: Backup, hosts: Mapping[str, HostView], etcd: B
     on_hosts = [name for name, each, floats in members if each.job is not None and not floats]
     # A floating job may be between two hosts, where it has a place and no member.
     services = {each.member for _, each, _ in members if each.job is None}
-    floating = {JobName(member.rpartition("/")[0]) for member in list_floating_members(hosts) - services}
+    floating = {JobName(MemberName.parse(member).agent) for member in list_floating_members(hosts) - services}
     restored = {name.agent for name in (*on_hosts, *floating)}
     return RestorePlan(
         jobs=changes.assign_records(backup.jobs, on_hosts),

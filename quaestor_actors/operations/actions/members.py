@@ -79,7 +79,7 @@ def _refuse_services(hosts: Mapping[str, HostView], chosen: MultiHostSelection) 
         tree = hosts[host].tree
         for member in () if tree is None else tree.members:
             if member.member in names and member.job is None:
-                agent = member.member.rpartition("/")[0]
+                agent = member.agent
                 remedy = f"to restart it: {format_advised_command('restart', agent)}"
                 raise ConflictError(f"{agent} has no schedule, so it is no job; nothing was done; {remedy}")
 

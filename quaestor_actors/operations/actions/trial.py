@@ -91,7 +91,7 @@ def prepare_abort(directory: Path) -> TrialDecision:
 
 def _list_affected_members(tree: TreeView) -> list[MemberView]:
     agents = {agent.agent for agent in tree.agents if agent.affected}
-    return [each for each in sort_members(tree) if each.member.rpartition("/")[0] in agents]
+    return [each for each in sort_members(tree) if each.agent in agents]
 
 
 def _build_decision(

@@ -60,7 +60,7 @@ def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobName, MemberVie
         list_floating_members(hosts),
     )
     return [
-        (JobName(each.member.rpartition("/")[0], host), each, each.member in floating)
+        (JobName(each.agent, host), each, each.member in floating)
         for host, tree in trees.items()
         for each in tree.members
     ]

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
 from quaestor_actors.core.hosts.selector import split_selector
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.views.status import ClusterStatus, filter_status
@@ -48,7 +49,7 @@ def no_member(
     trees = [each.tree for each in hosts.values() if each.tree is not None and host in {None, each.name}]
     members = dict.fromkeys(member.member for tree in trees for member in tree.members)
     agents = [agent.agent for tree in trees for agent in tree.agents]
-    kind = name.rpartition("/")[0] or name
+    kind = MemberName.parse(name).agent or name
     if kind in agents and not any(each.startswith(f"{kind}/") for each in members):
         return ConflictError(f"{what}. The agent {kind} has no members now")
     return ConflictError(f"{what}. {suggest_names(name, members, agents)}")

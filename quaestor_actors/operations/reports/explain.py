@@ -270,7 +270,7 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
     member = next(
         (each for each in tree.members if each.member in ((subject, f"{subject}/1") if each.job else (subject,))), None
     )
-    agent = _find_agent(tree, subject.removesuffix("/*") if member is None else member.member.rpartition("/")[0])
+    agent = _find_agent(tree, subject.removesuffix("/*") if member is None else member.agent)
     if agent is None and (actor := find_actor(tree, subject)) is not None:
         return ActorExplanation(cluster=tree.cluster, actor=actor, events=(), now=time.time())
     if agent is None:
@@ -282,7 +282,7 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
         cluster=tree.cluster,
         agent=agent,
         member=member,
-        members=tuple(each for each in sort_members(tree) if each.member.rpartition("/")[0] == agent.agent),
+        members=tuple(each for each in sort_members(tree) if each.agent == agent.agent),
         supervisor=next((each for each in tree.actors if each.name == f"agent/{agent.agent}"), None),
         process_started_at=None,
         events=(),

@@ -79,7 +79,7 @@ def _build_side(
     is_canary: bool,
 ) -> CanarySide:
     assert tree.change is not None  # noqa: S101 - a canary runs
-    members = [each for each in sort_members(tree) if _get_agent_name(each) == agent and each.is_changed == is_canary]
+    members = [each for each in sort_members(tree) if each.agent == agent and each.is_changed == is_canary]
     counts = [_count_failures_and_restarts(each, events) for each in members]
     return CanarySide(
         agent=agent,
@@ -97,10 +97,6 @@ def _build_side(
 
 def _compute_mean(values: Sequence[float]) -> float | None:
     return sum(values) / len(values) if values else None
-
-
-def _get_agent_name(member: MemberView) -> str:
-    return member.member.rpartition("/")[0]
 
 
 def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) -> _FailureCounts:

@@ -11,8 +11,9 @@ from math import ceil
 from typing import Any
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.text import format_duration, format_timestamp
+from quaestor_actors.operations.views.text import format_timestamp
 
 TRIAL_RESULTS = frozenset({"on_trial", "canary"})
 """The results of a configuration that only some members may have so far."""

@@ -17,6 +17,7 @@ from quaestor_actors.actors.messages.view import (
     TreeView,
     describe_error_rate,
 )
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.location import join_address
@@ -51,13 +52,7 @@ from quaestor_actors.operations.views.status import (
     choose_summary_state,
     summarise_members,
 )
-from quaestor_actors.operations.views.text import (
-    escape_unprintable,
-    format_clock_time,
-    format_duration,
-    format_state,
-    format_timestamp,
-)
+from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_state, format_timestamp
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
 
 _LABEL_WIDTH = 12

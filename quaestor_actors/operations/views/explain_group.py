@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import tzinfo
 
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.operations.views.events import build_event_columns, build_event_document
 from quaestor_actors.operations.views.explain import format_event_lines, format_labelled_facts
@@ -26,7 +27,7 @@ from quaestor_actors.operations.views.peers import (
     summarise_group,
 )
 from quaestor_actors.operations.views.peers_etcd import describe_etcd_host, describe_store_error
-from quaestor_actors.operations.views.text import NO_VALUE, format_duration
+from quaestor_actors.operations.views.text import NO_VALUE
 
 MAX_MEMBERS = 10
 """The maximum number of members that a group's screen names."""

@@ -9,15 +9,10 @@ from typing import Any, Final
 
 from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
 from quaestor_actors.core.changes.verdict import describe_steps
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.explain import format_labelled_facts
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier, TextSpan
-from quaestor_actors.operations.views.text import (
-    NO_VALUE,
-    escape_unprintable,
-    format_duration,
-    format_state,
-    format_timestamp,
-)
+from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state, format_timestamp
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 
 _RESULT_COLOURS: Final = {

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
@@ -21,7 +22,7 @@ from quaestor_actors.operations.views.status import (
     describe_host_differences,
     find_coordinator,
 )
-from quaestor_actors.operations.views.text import NO_VALUE, format_duration
+from quaestor_actors.operations.views.text import NO_VALUE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.job.formatting import summarize_run
-from quaestor_actors.operations.views.text import (
-    format_clock_time,
-    format_duration,
-    format_optional_timestamp,
-    format_timestamp,
-)
+from quaestor_actors.operations.views.text import format_clock_time, format_optional_timestamp, format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import JobView

@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 from typing import Any, Generic, TypeVar, assert_never
 
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
     NO_VALUE,
     clip_to_width,
     escape_unprintable,
-    format_duration,
     format_state,
     format_timestamp,
     measure_width,

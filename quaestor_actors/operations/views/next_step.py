@@ -6,11 +6,12 @@ from collections.abc import Callable
 
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.problems import find_member_problems, find_missing_prerequisite
-from quaestor_actors.operations.views.text import NO_VALUE, format_duration
+from quaestor_actors.operations.views.text import NO_VALUE
 
 _TENTHS_BELOW_S = 10.0
 RECENT_FAILURE_S = 3600.0

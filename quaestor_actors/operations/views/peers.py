@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.location import join_address
 from quaestor_actors.operations.views.listing import (
@@ -23,7 +24,7 @@ from quaestor_actors.operations.views.peers_etcd import (
     format_store_problems,
     parse_store,
 )
-from quaestor_actors.operations.views.text import NO_VALUE, format_duration, format_timestamp
+from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
 
 ROLE_LEADS = "leads"
 ROLE_FOLLOWS = "follows"

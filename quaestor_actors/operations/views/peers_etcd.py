@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.etcd.space import (
     DatabaseSpace,
@@ -14,7 +15,7 @@ from quaestor_actors.core.etcd.space import (
     parse_space,
 )
 from quaestor_actors.core.peers.host_watch import EtcdHostState
-from quaestor_actors.operations.views.text import format_duration, format_timestamp
+from quaestor_actors.operations.views.text import format_timestamp
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -75,7 +75,7 @@ def find_member_problems(
     by_name = {agent.agent: agent for agent in agents}
     found: dict[tuple[str, str, str], list[tuple[str, str, str]]] = {}
     for one in members:
-        agent = one.member.rpartition("/")[0]
+        agent = one.agent
         if agent not in by_name or (state := _diagnose_member(one, by_name[agent])) is None:
             continue
         what, why = state

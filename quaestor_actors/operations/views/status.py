@@ -27,6 +27,7 @@ from quaestor_actors.actors.messages.view import (
     describe_error_rate,
 )
 from quaestor_actors.core.diagnosis.remedies import suggest_store_remedy
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import (
     build_member_sort_key,
     expand_selectors,
@@ -35,6 +36,7 @@ from quaestor_actors.core.hosts.selector import (
     select_members,
     split_selector,
 )
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.operations.views import jobs
 from quaestor_actors.operations.views.changes import TRIAL_RESULTS, build_change_document, format_change_lines
 from quaestor_actors.operations.views.folding import extract_cause
@@ -51,7 +53,6 @@ from quaestor_actors.operations.views.next_step import RECENT_FAILURE_S, describ
 from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, sort_problems
 from quaestor_actors.operations.views.text import (
     NO_VALUE,
-    format_duration,
     format_optional_number,
     format_optional_timestamp,
     format_state,
@@ -170,7 +171,7 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
             if found or named:
                 known.add(text)
             members.update(found)
-            selected_agents.update(named, (member.rpartition("/")[0] for member in found))
+            selected_agents.update(named, (MemberName.parse(member).agent for member in found))
         return replace(
             tree,
             members=tuple(member for member in tree.members if member.member in members),
@@ -292,9 +293,7 @@ def _describe_reason(member: MemberView, agents: Iterable[AgentView]) -> str:
     if member.state != "pending":
         reason = member.ejection or member.reason
         return f"{reason}; {member.beside}" if member.beside else reason
-    return describe_state_reason(
-        member, next((agent for agent in agents if agent.agent == member.member.rpartition("/")[0]), None)
-    )
+    return describe_state_reason(member, next((agent for agent in agents if agent.agent == member.agent), None))
 
 
 def _build_columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[MemberView], ...]:

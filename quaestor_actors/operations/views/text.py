@@ -9,10 +9,6 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 
-SECONDS_PER_MINUTE = 60
-SECONDS_PER_HOUR = 3600
-SECONDS_PER_DAY = 86400
-
 NO_VALUE = "-"
 """The placeholder for a missing value."""
 
@@ -67,18 +63,6 @@ def _count_cells(character: str) -> int:
     if unicodedata.combining(character) or unicodedata.category(character) in {"Mn", "Me", "Cf"}:
         return 0
     return 2 if unicodedata.east_asian_width(character) in {"W", "F"} else 1
-
-
-def format_duration(seconds: float) -> str:
-    """Return a duration for people: `9s`, `3m12s`, `3h12m`, `2d4h`."""
-    whole = max(0, int(seconds))
-    if whole < SECONDS_PER_MINUTE:
-        return f"{whole}s"
-    if whole < SECONDS_PER_HOUR:
-        return f"{whole // SECONDS_PER_MINUTE}m{whole % SECONDS_PER_MINUTE:02d}s"
-    if whole < SECONDS_PER_DAY:
-        return f"{whole // SECONDS_PER_HOUR}h{whole % SECONDS_PER_HOUR // SECONDS_PER_MINUTE:02d}m"
-    return f"{whole // SECONDS_PER_DAY}d{whole % SECONDS_PER_DAY // SECONDS_PER_HOUR}h"
 
 
 def format_clock_time(seconds: float) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from quaestor_actors.actors.messages.view import UNKNOWN, ActorView, HostView, MemberView, TreeView
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.listing import (
     Column,
     OutputListing,
@@ -17,7 +18,7 @@ from quaestor_actors.operations.views.listing import (
     choose_state_colour,
 )
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, sort_members
-from quaestor_actors.operations.views.text import NO_VALUE, format_duration, format_optional_number, format_state
+from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,7 +94,7 @@ def _iter_branch_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last
     yield _build_actor_node(actor, indent + joint)
     actors = [child for child in tree.actors if child.parent == actor.name]
     agent = actor.name.removeprefix("agent/") if actor.name.startswith("agent/") else None
-    members = [member for member in sort_members(tree) if member.member.rpartition("/")[0] == agent]
+    members = [member for member in sort_members(tree) if member.agent == agent]
     count = len(actors) + len(members)
     for position, child in enumerate(actors, start=1):
         yield from _iter_branch_nodes(tree, child, indent + below, is_last=position == count)

@@ -11,6 +11,7 @@ from quaestor_actors.actors.messages.view import UNKNOWN
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -114,7 +115,9 @@ def build_goals(
     rolling = {agent.agent: agent.rolling_restarts for agent in tree.agents} if is_rolling else {}
     found = []
     for name in members:
-        goal = Goal(member=name, outcome=outcome, host=host, rolling_restarts_before=rolling.get(_get_agent_name(name)))
+        goal = Goal(
+            member=name, outcome=outcome, host=host, rolling_restarts_before=rolling.get(MemberName.parse(name).agent)
+        )
         if (member := known.get(name)) is not None:
             last_run = member.job.runs[-1].number if member.job is not None and member.job.runs else 0
             goal = replace(goal, state_before=member.state, incarnation=member.incarnation, last_run_number=last_run)
@@ -155,7 +158,7 @@ def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView)
         return {action.subject: outcome}
     if outcome is WantedState.GONE:
         there = [member.member for member in sort_members(tree)]
-        return {name: outcome for name in there if _get_agent_name(name) == action.subject}
+        return {name: outcome for name in there if MemberName.parse(name).agent == action.subject}
     return {name: outcome for agent in spec.agents if agent.agent_type == action.subject for name in agent.members}
 
 
@@ -185,9 +188,9 @@ def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
     agents = {agent.agent: agent for agent in tree.agents}
     found = []
     for goal in goals:
-        agent = agents.get(_get_agent_name(goal.member))
+        agent = agents.get(MemberName.parse(goal.member).agent)
         state = _evaluate_goal(goal, known.get(goal.member), agent)
-        if goal.has_verdict and goal.member not in known and _get_agent_name(goal.member) in tree.scaled:
+        if goal.has_verdict and goal.member not in known and MemberName.parse(goal.member).agent in tree.scaled:
             # An operator has scaled it away meanwhile.
             continue
         if goal.rolling_restarts_before is not None and agent is not None and state.progress is GoalProgress.OPEN:
@@ -334,14 +337,14 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: f
 
 def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[Blocker]:
     agents = {agent.agent: agent for agent in tree.agents}
-    concerned = {_get_agent_name(name) for name in still_open}
+    concerned = {MemberName.parse(name).agent for name in still_open}
     members = sort_members(tree)
     there = [member for member in members if member.member in still_open]
     # An agent may hold back its members because another member is away.
     others = [
         member
         for member in members
-        if _get_agent_name(member.member) in concerned
+        if MemberName.parse(member.member).agent in concerned
         and member.member not in still_open
         and member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN}
     ]
@@ -353,7 +356,7 @@ def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, h
         if name not in known
     ]
     return [
-        *(_build_blocker(member, agents.get(_get_agent_name(member.member)), now, host) for member in ordered),
+        *(_build_blocker(member, agents.get(MemberName.parse(member.member).agent), now, host) for member in ordered),
         *missing,
     ]
 
@@ -373,7 +376,7 @@ def find_shutdown_blockers(members: Iterable[MemberView], agents: Mapping[str, A
     """Return the members for which the stop of a whole cluster waits; it leaves others running."""
     going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
-    return [_build_blocker(member, agents.get(_get_agent_name(member.member)), now) for member in going]
+    return [_build_blocker(member, agents.get(MemberName.parse(member.member).agent), now) for member in going]
 
 
 def format_blocker_line(found: Sequence[Blocker]) -> str:
@@ -402,7 +405,3 @@ def format_unreached_goals(states: Iterable[GoalState], headline: str) -> str:
             reason = f": {each.reason}" if each.reason else ""
             lines.append(escape_unprintable(f"  {each.goal.name}: {format_state(each.state)}{reason}"))
     return "\n".join(lines)
-
-
-def _get_agent_name(member: str) -> str:
-    return member.rpartition("/")[0]

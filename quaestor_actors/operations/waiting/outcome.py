@@ -160,7 +160,7 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
     if view.result == ConfigurationOutcome.GOOD:
         who, back = "all members have", format_advised_command("rollback")
     else:
-        counts = Counter(each.member.rpartition("/")[0] for each in tree.members)
+        counts = Counter(each.agent for each in tree.members)
         late = next((each for each in tree.agents if each.changed > canary.count_among(counts[each.agent])), None)
         if late is None:
             return ""
@@ -180,7 +180,7 @@ def _list_goals(
     late = (
         Goal(member=each.member, outcome=WantedState.REPLACED, host=change.host)
         for each in tree.members
-        if (each.is_changed if is_canary else each.member.rpartition("/")[0] in wanted.new_agents)
+        if (each.is_changed if is_canary else each.agent in wanted.new_agents)
     )
     return (*known, *late)
 
@@ -225,7 +225,7 @@ def _is_committing(tree: TreeView) -> bool:
 
 def _has_silent_agent(wanted: WantedConfiguration, tree: TreeView) -> bool:
     """Return whether a new agent has not reported its members yet."""
-    reported = {each.member.rpartition("/")[0] for each in tree.members}
+    reported = {each.agent for each in tree.members}
     return any(each.phase == "waiting" and each.agent in wanted.new_agents - reported for each in tree.agents)
 
 

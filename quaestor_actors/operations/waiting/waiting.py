@@ -13,6 +13,7 @@ from quaestor_actors.core.hosts.selector import (
     select_members,
     split_selector,
 )
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -132,16 +133,16 @@ def _find_tree_blockers(
     wanted = [name for names in meant.values() for name in names] if selectors else agents
     chosen = select_members(wanted, [member.member for member in ordered])
     blockers = [
-        _build_blocker(member, agents.get(member.member.rpartition("/")[0]), now, host)
+        _build_blocker(member, agents.get(member.agent), now, host)
         for member in ordered
         if member.member in chosen.members and choose_summary_state(member) not in _ACCEPTED_STATES[outcome]
     ]
     # An agent reports its members some moments after itself, all at once.
-    empty = agents.keys() - {member.member.rpartition("/")[0] for member in ordered}
+    empty = agents.keys() - {member.agent for member in ordered}
     # An agent that runs without members has none on this host, unless a change is about to add them.
-    coming = {name.rpartition("/")[0] for name in tree.to_add}
+    coming = {MemberName.parse(name).agent for name in tree.to_add}
     silent = {name for name in empty if agents[name].phase != "running" or agents[name].affected or name in coming}
-    agent_of = {each: each.rpartition("/")[0] or each for each in chosen.unknown_selectors}
+    agent_of = {each: MemberName.parse(each).agent or each for each in chosen.unknown_selectors}
     early = {each: agents[name] for each, name in agent_of.items() if name in silent}
     blockers += [
         Blocker(name=qualify_with_host(each, host), state="unknown", reason=_explain_absence(early[each]))

@@ -16,6 +16,7 @@ from starlette.responses import Response
 from quaestor_actors.core.access.api_access import ApiToken, Permission, may_select, narrow_selectors
 from quaestor_actors.core.access.limited_answers import FILTERED_SCHEMAS, AnswerFilter
 from quaestor_actors.core.hosts.selector import match_spelling
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.queries.events_of_hosts import list_agents_with_events
 from quaestor_actors.operations.queries.hosts import fetch_host_views
@@ -57,7 +58,7 @@ def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
 
     def list_running_agents(host: str | None) -> list[str]:
         trees = (each.tree for name, each in fetch_host_views(api_request.directory).items() if host in {None, name})
-        return [member.member.rpartition("/")[0] for tree in trees if tree is not None for member in tree.members]
+        return [member.agent for tree in trees if tree is not None for member in tree.members]
 
     found = narrow_selectors(api_request.token, api_request.selectors, api_request.hosts, list_running_agents)
     if api_request.token.agents and not found:
@@ -131,7 +132,7 @@ def _collect_names(directory: Path) -> frozenset[str]:
             places = () if tree.coordination is None else tree.coordination.places
             names.update(
                 [each.agent for each in tree.agents],
-                [each.member.rpartition("/")[0] for each in places],
+                [MemberName.parse(each.member).agent for each in places],
                 [each.name.removeprefix("actor/") for each in tree.actors if each.name.startswith("actor/")],
             )
     with suppress(UnresponsiveError):

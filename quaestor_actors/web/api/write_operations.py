@@ -43,6 +43,7 @@ from quaestor_actors.operations.views.plan import build_host_plans_listing, buil
 from quaestor_actors.operations.waiting.goals import GoalProgress, GoalState, WantedState
 from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, judge_change
 from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
+from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.web.api.documents import build_json_response
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
 
@@ -87,7 +88,7 @@ async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> 
         if delay_s < POLL_INTERVAL_S:
             # Many changes are complete after some milliseconds.
             await asyncio.sleep(min(delay_s, left_s))
-            delay_s *= 2
+            delay_s = grow_delay(delay_s)
             hosts = await run_in_threadpool(_fetch_hosts, api_request.directory, has_others)
         else:
             hosts = await _await_next_poll(api_request.directory, has_others=has_others)

@@ -14,11 +14,12 @@ from testbed.peer_hosts import PeerHosts
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME, write_atomically
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.cluster import Cluster, ClusterError
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, HostSpec
+from quaestor_actors.util.atomic_file import write_atomically
 
 
 def mark_of_member(folder: Path, spec: ClusterSpec) -> str:

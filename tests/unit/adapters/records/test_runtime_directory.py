@@ -20,9 +20,9 @@ from quaestor_actors.adapters.records.runtime_directory import (
     LauncherLock,
     SystemRecord,
     serialize_system_record,
-    write_atomically,
 )
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.util.atomic_file import write_atomically
 
 HOLDER = """
 import sys

@@ -10,9 +10,9 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED
 
 from quaestor_actors.actors.messages.view import AgentView, RegistryView, TreeView
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, list_agent_warnings
-from quaestor_actors.operations.views.text import format_duration
 from quaestor_actors.operations.views.tree import build_tree_listing
 
 
