@@ -91,7 +91,7 @@ async def _use(scene: Scene, group: Group) -> None:
     await leader.ask(write=20)
     written = await leader.ask(write=scene.rounds.requests)
     scene.found.add("write_ms", OURS, *(_MS_PER_S * each for each in written["taken_s"]))
-    addresses = {each: await each.ask(call_watch=True) for each in group.present}
+    addresses = {each: await each.ask(calls=True) for each in group.present}
     follower = next(each for each in group.present if each is not leader)
     await follower.ask(knows=addresses[leader])
     places = (addresses[leader], addresses[follower], str(scene.rounds.requests))

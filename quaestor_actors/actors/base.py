@@ -229,7 +229,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def _route_message(self, message: Any, sender: ActorAddress) -> None:
         match message:
             case WatchMessage():
-                self._handle_readable(self._descriptors.list_readable(message.list_readable))
+                self._handle_readable(self._descriptors.list_readable(message.ready))
             case MessageBatch():
                 for each in message.messages:
                     if not self._is_ending:

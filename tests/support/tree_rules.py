@@ -324,7 +324,7 @@ class TreeRules(RuleBasedStateMachine):
 
     @invariant()
     def no_descriptor_is_forgotten(self) -> None:
-        watched = {fd for each in self.actors.values() for fd in each._watched}
+        watched = {fd for each in self.actors.values() for fd in each._handlers_by_fd}
         assert self.tree.processes.open_descriptors <= watched
 
     # Checks at the end

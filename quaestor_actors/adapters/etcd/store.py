@@ -144,7 +144,7 @@ class EtcdStore:
             page = await self._read_page(first, end, revision, MAX_PAGE_KEYS)
             revision = revision or page.header.revision
             entries.extend(map(_to_key_value, page.kvs))
-            if not page.has_more_parts:
+            if not page.more:
                 # Keys that are not UTF-8 may sort differently as bytes than as texts.
                 return Listing(revision=revision, entries=tuple(sorted(entries, key=lambda entry: entry.key)))
             first = page.kvs[-1].key + b"\0"
@@ -157,7 +157,7 @@ class EtcdStore:
             page = await self._read_page(first, end, revision, key_limit)
             revision = revision or page.header.revision
             yield Listing(revision=revision, entries=tuple(map(_to_key_value, page.kvs)))
-            if not page.has_more_parts:
+            if not page.more:
                 return
             first = page.kvs[-1].key + b"\0"
             # The next keys may have larger values.

@@ -153,7 +153,7 @@ def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
     trusted.ca_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
     # gRPC does not know the newer `match_typed_subject_alt_names`.
     for host_name in tls.host_names:
-        trusted.match_subject_alt_names.add(exact_text=host_name)
+        trusted.match_subject_alt_names.add(exact=host_name)
     if tls.asks_for_certificate:
         context.common_tls_context.tls_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
     return context
@@ -167,7 +167,7 @@ def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
     for host_name in tls.host_names:
         kind = common_pb2.SubjectAltNameMatcher.IP_ADDRESS if is_ip_literal(host_name) else _DNS
         matcher = trusted.default_validation_context.match_typed_subject_alt_names.add(san_type=kind)
-        matcher.matcher.exact_text = host_name
+        matcher.matcher.exact = host_name
     if tls.asks_for_certificate:
         context.common_tls_context.tls_certificate_sds_secret_configs.add(name=CERTIFICATE_PROVIDER)
     return context

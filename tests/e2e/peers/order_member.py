@@ -66,16 +66,16 @@ class Orders:
         self._identifier = identifier
 
     def _take(self, order: Any, context: grpc.ServicerContext) -> Any:
-        if order.locate_item == "nothing":
+        if order.item == "nothing":
             context.set_trailing_metadata((("shop-closes", "18:00"), ("grpc-status-details-bin", b"\x01\xff")))
             context.abort(grpc.StatusCode.FAILED_PRECONDITION, "sold öut")
-        if order.locate_item.startswith("patience"):
+        if order.item.startswith("patience"):
             gone = threading.Event()
             context.add_callback(gone.set)
-            say(f"{order.locate_item}: it waits")
+            say(f"{order.item}: it waits")
             gone.wait()
-            say(f"{order.locate_item}: the client has gone")
-        return Order(item=f"{order.locate_item} from {self._identifier}", sum=1)
+            say(f"{order.item}: the client has gone")
+        return Order(item=f"{order.item} from {self._identifier}", sum=1)
 
     def _greet(self, context: grpc.ServicerContext) -> None:
         seen = {key: str(value) for key, value in context.invocation_metadata()}
@@ -97,7 +97,7 @@ class Orders:
         self._greet(context)
         answers = [self._take(order, context) for order in orders]
         say(f"{len(answers)} orders are complete")
-        return Order(item=answers[-1].locate_item, sum=len(answers))
+        return Order(item=answers[-1].item, sum=len(answers))
 
     def talk(self, orders: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
         self._greet(context)

@@ -69,7 +69,7 @@ class Shop:
 
         def answers() -> bool:
             try:
-                return call(Order(item="apple"), timeout=DEADLINE_S).locate_item in expected
+                return call(Order(item="apple"), timeout=DEADLINE_S).item in expected
             except grpc.RpcError as error:
                 if error.code() is not grpc.StatusCode.UNAVAILABLE:  # type: ignore[attr-defined]
                     raise
@@ -142,7 +142,7 @@ def test__a_follower_answers_as_the_leader_does(shop: Shop, follower: str, metho
         assert 0 < float(headers["shop-time"]) <= DEADLINE_S + 1
         answers[member] = (responses, trailers, done.code(), done.details())
     assert answers[follower] == answers["leader"]
-    assert answers["leader"][0][-1].locate_item == "apple from leader"
+    assert answers["leader"][0][-1].item == "apple from leader"
 
 
 @followers
@@ -165,9 +165,9 @@ def test__a_call_that_the_client_cancels_ends_at_the_leader(shop: Shop, follower
     request = iter([patience]) if requests else patience
     call = shop.call(follower, method)
     ongoing = call(request) if responses else call.future(request)
-    shop.expect(f"{patience.locate_item}: it waits")
+    shop.expect(f"{patience.item}: it waits")
     ongoing.cancel()
-    shop.expect(f"{patience.locate_item}: the client has gone")
+    shop.expect(f"{patience.item}: the client has gone")
 
 
 @followers
@@ -182,7 +182,7 @@ def test__the_leaders_status_arrives_even_if_it_does_not_wait_for_all_requests(s
 
 @followers
 def test__a_call_without_a_deadline_is_forwarded_without_one(shop: Shop, follower: str) -> None:
-    assert shop.call(follower, "Place")(Order(item="pear")).locate_item == "pear from leader"
+    assert shop.call(follower, "Place")(Order(item="pear")).item == "pear from leader"
 
 
 @followers
@@ -197,7 +197,7 @@ def test__each_message_of_a_conversation_is_forwarded_at_once(shop: Shop, follow
 
     items = []
     for answer in shop.call(follower, "Talk")(orders(), timeout=DEADLINE_S):
-        items.append(answer.locate_item)
+        items.append(answer.item)
         answered.release()
     assert items == ["apple from leader", "pear from leader", "plum from leader"]
 
@@ -241,15 +241,15 @@ def test__a_call_goes_on_at_the_former_leader_while_others_go_to_the_next(
 ) -> None:
     patience = shop.patience()
     ongoing = shop.call(follower, "Follow")(patience, timeout=60)
-    assert next(ongoing).locate_item == "one moment"
-    shop.expect(f"{patience.locate_item}: it waits")
+    assert next(ongoing).item == "one moment"
+    shop.expect(f"{patience.item}: it waits")
     shop.hand_over(next_leader)
     shop.expect_leader(follower, next_leader)
     # Nothing but the calls themselves keeps the connection to the former leader now.
     gc.collect()
     assert not ongoing.done()
     ongoing.cancel()
-    shop.expect(f"{patience.locate_item}: the client has gone")
+    shop.expect(f"{patience.item}: the client has gone")
     shop.hand_over("leader")
     shop.expect_leader(follower, "leader")
 
@@ -258,7 +258,7 @@ def test__calls_go_to_the_next_leader_after_the_end_of_the_first(shop: Shop) -> 
     """The last test here, because it ends the leader."""
     patience = shop.patience()
     ongoing = shop.call("aio", "Place").future(patience)
-    shop.expect(f"{patience.locate_item}: it waits")
+    shop.expect(f"{patience.item}: it waits")
     shop.members["leader"].process.kill()
     assert ongoing.code() is grpc.StatusCode.UNAVAILABLE
     for member in ("sync", "aio"):

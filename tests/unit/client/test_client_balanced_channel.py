@@ -41,7 +41,7 @@ def connections_of(channel: Any) -> Any:
 
 
 def ports_of_connections(channel: Any) -> set[int]:
-    return {location.port for location in connections_of(channel)._current}
+    return {location.port for location in connections_of(channel)._active_channels}
 
 
 def test__proxy_in_the_environment__is_ignored(
@@ -261,7 +261,7 @@ def test__stream_deleted_or_cancelled__ends_at_the_server(make_field: Any, open_
     gc.collect()
     for worker in field.workers:
         assert worker.cancelled.wait(DEADLINE_S)
-    in_use = connections_of(channel)._current.values()
+    in_use = connections_of(channel)._active_channels.values()
     wait_until(lambda: not any(one.calls for one in in_use), DEADLINE_S, "connections given back")
 
 

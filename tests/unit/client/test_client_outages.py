@@ -56,7 +56,7 @@ def test__followed_balancer_ends__another_one_tells_of_new_locations(make_field,
     channel.call()
     watch = channel.balancers.watches.find("Worker")
     field.balancers.pop(
-        wait_until(lambda: watch._balancer is not None and [watch._balancer], what="a balancer")[0]
+        wait_until(lambda: watch._last_balancer is not None and [watch._last_balancer], what="a balancer")[0]
     ).kill()
     new = field.start_worker(is_stock=True)
     field.offer()

@@ -101,10 +101,10 @@ def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack
     broken, sound = (stack.enter_context(TinyServer()) for _ in range(2))
     running, poll = start(stack, [broken, sound])
     held = stack.enter_context(ThreadPoolExecutor(1)).submit(poll, version=poll().version)
-    wait_until(lambda: running.balancer._engine._polls._waiting, what="the request")
+    wait_until(lambda: running.balancer._engine._polls._waiting_replies, what="the request")
     host = registration(broken.port).location.host_name
     counts = ((broken.port, 20), (sound.port, 0), (1, 20))
-    poll(client_id="a", ended_calls=[{"host_name": host, "port": port, "ended": 20, "failed": n} for port, n in counts])
+    poll(client_id="a", calls=[{"host_name": host, "port": port, "ended": 20, "failed": n} for port, n in counts])
     assert [(each.port, each.share) for each in held.result().members if each.HasField("share")] == [(broken.port, 0)]
     assert [each.registration.location.port for each in running.heard.items if isinstance(each, LocationEjected)] == [
         broken.port
