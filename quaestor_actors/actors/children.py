@@ -28,8 +28,9 @@ from quaestor_actors.actors.messages.supervision import (
     StopActor,
 )
 from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
-from quaestor_actors.core.tree.child_actors import ActorState, ChildSpec, SupervisorState
+from quaestor_actors.core.tree.child_actors import ChildSpec, SupervisorState
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
 WAKE_KEY = "children"

@@ -13,6 +13,12 @@ from quaestor_actors.chaos.processes import ProcessSnapshot
 from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    MemberState,
+    StoreConnectionState,
+)
 
 MAX_STALE_ANSWER_S = 2.0
 """The seconds for which answers may name a dead member. Milliseconds are usual, but machines get busy."""
@@ -146,7 +152,7 @@ def explain_unhealthy_cluster(
 
 def _find_member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     # An agent that has done its work has no members.
-    done = {each.agent for each in tree.agents if each.phase == "done"}
+    done = {each.agent for each in tree.agents if each.phase == AgentPhase.DONE}
     expected = {
         name: agent
         for agent in _list_managed_agents(spec)
@@ -160,7 +166,7 @@ def _find_member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSna
         member, seen = found.get(name), snapshot.find_by_name(name)
         if member is None:
             return f"{name} is missing in the status"
-        if member.state != "serving":
+        if member.state != MemberState.SERVING:
             return f"{name} is {member.state.replace('_', ' ')}: {member.reason}"
         if seen is None or seen.pid != member.pid or seen.is_stopped:
             return f"{name} should serve as pid {member.pid}, but is {seen or 'not running'}"
@@ -187,7 +193,7 @@ def _find_process_problem(tree: TreeView, snapshot: ProcessSnapshot) -> str | No
 
 
 def _find_actor_problem(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
-    if actor.state != "running":
+    if actor.state != ActorState.RUNNING:
         return f"{actor.name} is {actor.state.replace('_', ' ')}: {actor.reason}"
     seen = snapshot.find_actor_process(actor.name)
     if seen is None or seen.pid != actor.pid:
@@ -199,7 +205,7 @@ def _find_registry_problem(tree: TreeView) -> str | None:
     registry = tree.registry
     if registry is None:
         return "the status lacks the registry"
-    if registry.store != "memory" and registry.state != "following":
+    if registry.store != "memory" and registry.state != StoreConnectionState.FOLLOWING:
         return f"the registry is {registry.state}: {registry.reason}"
     return None
 

@@ -21,6 +21,12 @@ from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    MemberState,
+    StoreConnectionState,
+)
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console, ConsoleLine, TextConsole
@@ -113,7 +119,7 @@ class Narrator:
         if agent.waits_for:
             awaited = f"for {', '.join(agent.waits_for)}"
             self._print(EventKind.AGENT, agent.agent, "waiting", awaited, agent=agent.agent)
-        elif agent.phase in {"gave_up", "done"}:
+        elif agent.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
             self._print(EventKind.AGENT, agent.agent, agent.phase, agent.reason, agent=agent.agent, reason=agent.reason)
 
     def _print_member(self, member: MemberView) -> None:
@@ -121,13 +127,13 @@ class Narrator:
         state = "done" if member.completed and member.job is None else member.display_state
         self._printed_states[member.member] = now = (state, member.incarnation)
         # The incarnation counts, too: a replaced member may serve again before any other state was seen.
-        if now == last or member.state == "pending":
+        if now == last or member.state == MemberState.PENDING:
             return
         address = None if member.port is None else join_address(member.host, member.port)
         text = member.reason
-        if state == "serving":
+        if state == MemberState.SERVING:
             # The line for `starting` had the reason, unless the member served at once.
-            why = "" if before == "starting" and incarnation == member.incarnation else f"; {member.reason}"
+            why = "" if before == MemberState.STARTING and incarnation == member.incarnation else f"; {member.reason}"
             text = f"{address or member.host}, pid {member.pid}{why}"
         self._print(
             EventKind.MEMBER,
@@ -155,8 +161,8 @@ class Narrator:
         )
 
     def _print_actor(self, actor: ActorView) -> None:
-        is_over = actor.state in {"failed", "done"}
-        if is_over or (actor.restarts and actor.state == "running"):
+        is_over = actor.state in {ActorState.FAILED, ActorState.DONE}
+        if is_over or (actor.restarts and actor.state == ActorState.RUNNING):
             self._print(
                 EventKind.ACTOR,
                 actor.name,
@@ -171,7 +177,7 @@ class Narrator:
 
     def _print_registry(self, registry: RegistryView) -> None:
         # Its numbers change all the time, and every cluster begins with `connecting`.
-        is_worth_printing = registry.state != "connecting" or registry.reason
+        is_worth_printing = registry.state != StoreConnectionState.CONNECTING or registry.reason
         if registry.store == "memory" or registry.state == self._registry_state or not is_worth_printing:
             return
         self._registry_state = registry.state

@@ -17,6 +17,9 @@ from quaestor_actors.actors.messages.observer import (
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
+from quaestor_actors.core.states import (
+    HostPresence,
+)
 from quaestor_actors.errors import ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
 from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts
@@ -69,7 +72,7 @@ class HostFollower:
         view, reply = hosts[self._target_host], answers.get(self._target_host)
         if isinstance(reply, ObservationReply) and reply.observer:
             return self._apply_update(view, reply)
-        if view.state in {"here", "joined"} or self._host_state.view.tree is None:
+        if view.state in {HostPresence.HERE, HostPresence.JOINED} or self._host_state.view.tree is None:
             # Every version answers this, and the last tree of a lost host comes with it.
             view = ask_hosts(self._directory, {self._target_host: StatusRequest(request_id="")})[0][self._target_host]
         return self._fall_back_to_polling(view)

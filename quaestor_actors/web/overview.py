@@ -23,6 +23,11 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.states import (
+    AgentPhase,
+    ConfigurationOutcome,
+    HostPresence,
+)
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.operations.views.changes import build_change_document, count_trial_members, find_first_settle_time
 from quaestor_actors.operations.views.next_step import describe_next_step
@@ -49,7 +54,7 @@ TABLE_KEYS = ("members", "usage", "locations")
 """The keys of the parts that have many entries. A difference has only their changed entries."""
 
 _SEVERITIES = ("error", "warning", "note")
-_FAILED_CHANGES = frozenset({"rolled_back", "paused"})
+_FAILED_CHANGES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -353,7 +358,9 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Documen
         *([view.reason] if view.reason else []),
     ]
     # The members of an agent that gave up are a problem already.
-    remarks = list_agent_warnings(each for each in tree.agents if each.phase not in {"done", "gave_up"})
+    remarks = list_agent_warnings(
+        each for each in tree.agents if each.phase not in {AgentPhase.DONE, AgentPhase.GAVE_UP}
+    )
     prefix = f"{view.name}: " if view.name else ""
     yield from (_build_problem("warning", prefix + line) for line in warnings)
     yield from (_build_problem("note", prefix + line) for line in remarks)
@@ -361,7 +368,11 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Documen
 
 def _build_silent_host_problem(view: HostView) -> Document:
     subject = f"host {view.name}" if view.name else "the cluster"
-    state = "does not answer" if view.state in {"here", "joined"} else f"is {format_state(view.state)}"
+    state = (
+        "does not answer"
+        if view.state in {HostPresence.HERE, HostPresence.JOINED}
+        else f"is {format_state(view.state)}"
+    )
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))

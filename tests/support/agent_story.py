@@ -14,7 +14,6 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     MemoryMeasured,
     ProcessExited,
     ProcessSpawned,
@@ -22,6 +21,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff
+from quaestor_actors.core.states import MemberState
 
 RULES = MemberRules(shutdown_deadline_s=45.0, backoff=Backoff(initial_s=0.5, jitter=0.0))
 DRAINED = replace(RULES, drain_s=10.0)

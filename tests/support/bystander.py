@@ -14,9 +14,10 @@ from quaestor_actors.actors.messages.registry import AnnounceRegistrations, Dere
 from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import Health, MemberState
+from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, Condition
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.testing.processes import FakeProcess
 
 Location = tuple[int, int]

@@ -12,9 +12,10 @@ from dataclasses import replace
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.core.agent.rolling import list_outdated_members
-from quaestor_actors.core.agent.state import AgentPhase, AgentState, Event, GateClosed, GateOpened
-from quaestor_actors.core.member.state import MemberState, SupervisedMember
+from quaestor_actors.core.agent.state import AgentState, Event, GateClosed, GateOpened
+from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, build_agent_report
 
 WAKE_KEY = "needs"

@@ -17,8 +17,9 @@ from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.job import formatting, runs
 from quaestor_actors.core.job.record import JobHistory, JobRun, format_job_record, parse_job_record, restore_record
 from quaestor_actors.core.job.runs import JobDecisionInputs, JobRules, JobState
-from quaestor_actors.core.member.state import Effect, MemberState
+from quaestor_actors.core.member.state import Effect
 from quaestor_actors.core.spec import JobSpec
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.bounded import UnresponsiveError
 
 RETRY_S = 2.0

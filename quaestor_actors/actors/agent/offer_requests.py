@@ -12,8 +12,9 @@ from quaestor_actors.core.agent.failing_calls import CALL_POLL_INTERVAL_S, CallC
 from quaestor_actors.core.agent.offers import OfferAnswer
 from quaestor_actors.core.agent.state import AgentState, CallsCounted, OffersAnswered
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.member.state import MemberState, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.offer_question import DEPARTED_MEMBERS_ADDRESS, MAX_REPLACED_ADDRESSES, OfferQuestion
+from quaestor_actors.core.states import MemberState
 
 WAKE_KEY = "offers"
 

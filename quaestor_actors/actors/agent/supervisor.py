@@ -57,7 +57,6 @@ from quaestor_actors.adapters.records.job_file import JobFile
 from quaestor_actors.core.agent import adoption, group, offers, replacement
 from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.agent.state import (
-    AgentPhase,
     AgentState,
     DeadlinesDue,
     Event,
@@ -79,7 +78,6 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     KillProcess,
-    MemberState,
     ProcessSpawned,
     RegisterMember,
     SpawnProcess,
@@ -94,6 +92,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ShutdownAction
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.cluster_agents import AgentReport
 
 if TYPE_CHECKING:

@@ -20,10 +20,18 @@ from quaestor_actors.actors.messages.view import (
     describe_error_rate,
 )
 from quaestor_actors.core.alerts.incidents import AlertCondition
-from quaestor_actors.core.changes.history import ConfigurationOutcome
-from quaestor_actors.core.hosts.membership import LEFT_REASON, HostPresence
+from quaestor_actors.core.hosts.membership import LEFT_REASON
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.spec import IncidentKind
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    ConfigurationOutcome,
+    DisplayState,
+    HostPresence,
+    MemberState,
+    StoreConnectionState,
+)
 
 RECOVERY_PERIOD_S = 30.0
 """The time without an alert condition after which a subject counts as recovered."""
@@ -89,7 +97,7 @@ def find_tree_conditions(views: LatestViews, *, host: str, at: float) -> Conditi
         host: the host's name, if the cluster has several.
         at: the current time, in seconds since the epoch.
     """
-    given_up = {name for name, agent in views.agents.items() if agent.phase == "gave_up"}
+    given_up = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.GAVE_UP}
     for name in given_up:
         last = find_last_failed_member(one for one in views.members.values() if one.agent == name)
         yield AlertCondition(
@@ -107,7 +115,7 @@ def find_tree_conditions(views: LatestViews, *, host: str, at: float) -> Conditi
             yield qualify_with_host(one.member, host)
         elif one.job is not None and one.state != UNKNOWN:
             yield from _find_job_conditions(one, subject=qualify_with_host(one.member, host))
-        elif one.state == "serving" and one.member in views.last_ejected_at:
+        elif one.state == MemberState.SERVING and one.member in views.last_ejected_at:
             yield _build_ejection_condition(
                 views.ejected_members.get(one.member), subject=qualify_with_host(one.member, host)
             )
@@ -167,19 +175,21 @@ def _find_member_conditions(one: MemberView, agent: AgentView | None, *, subject
         )
 
     match one.state:
-        case "failed":
+        case MemberState.FAILED:
             yield build_condition(IncidentKind.GIVEN_UP, one.since, one.reason)
-        case "stopped" if one.last_failure and one.reason.startswith(one.last_failure):
+        case MemberState.STOPPED if one.last_failure and one.reason.startswith(one.last_failure):
             # Its rule is `restart: temporary`.
             yield build_condition(IncidentKind.GIVEN_UP, one.since, one.reason)
-        case "stopped" | "drained":
+        case MemberState.STOPPED | MemberState.DRAINED:
             return
-        case "serving":
+        case MemberState.SERVING:
             if one.failures or at < one.since + RECOVERY_PERIOD_S:
                 yield subject
-        case "degraded" | "unknown":
+        case MemberState.DEGRADED | DisplayState.UNKNOWN:
             yield build_condition(IncidentKind.UNHEALTHY, one.failing_since or one.since, one.reason)
-        case "pending" if agent is not None and agent.phase == "waiting" and agent.reason and not agent.waits_for:
+        case MemberState.PENDING if (
+            agent is not None and agent.phase == AgentPhase.WAITING and agent.reason and not agent.waits_for
+        ):
             # A prerequisite of its start is missing on this machine.
             yield build_condition(IncidentKind.UNHEALTHY, one.failing_since or one.since, agent.reason)
         case _ if one.failures:
@@ -197,8 +207,8 @@ def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> Conditi
     name = actor.name.removeprefix("actor/")
     subject = qualify_with_host(name, host)
     match actor.state:
-        case "failed" | "crashed" | "backing_off":
-            is_delayed = actor.state != "failed"
+        case ActorState.FAILED | ActorState.CRASHED | ActorState.BACKING_OFF:
+            is_delayed = actor.state != ActorState.FAILED
             yield AlertCondition(
                 subject=subject,
                 kind=IncidentKind.UNHEALTHY if is_delayed else IncidentKind.GIVEN_UP,
@@ -207,9 +217,9 @@ def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> Conditi
                 agent=name,
                 is_delayed=is_delayed,
             )
-        case "running" if at >= actor.since + RECOVERY_PERIOD_S:
+        case ActorState.RUNNING if at >= actor.since + RECOVERY_PERIOD_S:
             return
-        case "stopped" | "done":
+        case ActorState.STOPPED | ActorState.DONE:
             return
         case _:
             yield subject
@@ -231,12 +241,12 @@ def find_cluster_conditions(
         at: the current time, in seconds since the epoch.
     """
     match registry:
-        case RegistryView(state="degraded" | "fallback"):
+        case RegistryView(state=StoreConnectionState.DEGRADED | StoreConnectionState.FALLBACK):
             reason = f"{registry.store}: {registry.reason}"
             yield AlertCondition(
                 subject=ETCD_SUBJECT, kind=IncidentKind.ETCD_AWAY, since=registry.since, reason=reason, is_delayed=True
             )
-        case RegistryView(state="following") if at >= registry.since + RECOVERY_PERIOD_S:
+        case RegistryView(state=StoreConnectionState.FOLLOWING) if at >= registry.since + RECOVERY_PERIOD_S:
             pass
         case _:
             yield ETCD_SUBJECT

@@ -103,7 +103,7 @@ class NotifierActor(ProcessActor):
     def on_wake(self, key: str) -> None:
         """Check the conditions again, send due notifications, or end an attempt that takes too long."""
         match key.split(maxsplit=1):
-            case ["look"]:
+            case ["check"]:
                 self._request_host_states()
                 self._check_conditions()
             case ["loads"]:
@@ -202,7 +202,7 @@ class NotifierActor(ProcessActor):
             )
         )
         is_soon = any(receiver.state.pending_alerts for receiver in self._receivers.values())
-        self.wake_at("look", self.env.clock() + (FAST_CHECK_INTERVAL_S if is_soon else CHECK_INTERVAL_S))
+        self.wake_at("check", self.env.clock() + (FAST_CHECK_INTERVAL_S if is_soon else CHECK_INTERVAL_S))
 
     def _find_cluster_conditions(self, at: float) -> alert_conditions.ConditionStream:
         views = self._views

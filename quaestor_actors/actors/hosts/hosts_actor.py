@@ -46,7 +46,8 @@ from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
-from quaestor_actors.core.hosts.membership import HostMembership, HostPresence, KnownHost
+from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
+from quaestor_actors.core.states import HostPresence
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 

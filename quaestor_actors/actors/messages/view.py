@@ -11,6 +11,10 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.states import (
+    DisplayState,
+    MemberState,
+)
 from quaestor_actors.core.wire_message import WireMessage
 
 # Only for annotations: a command starts faster without them.
@@ -19,7 +23,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.member.state import SupervisedMember
     from quaestor_actors.core.tree.child_actors import ChildActor
 
-UNKNOWN = "unknown"
+UNKNOWN = DisplayState.UNKNOWN.value
 """The state of a member whose host or supervisor does not answer."""
 EJECTED = "ejected"
 """The displayed state of a member that serves, but gets few calls because it fails too many."""
@@ -110,8 +114,9 @@ class MemberView(WireMessage):
         """The state to display: a job does not serve, and it is not stopped between its runs."""
         if self.job is None:
             return self.state if self.ejected_at is None else EJECTED
-        at_rest = "paused" if self.job.paused else "idle"
-        return {"starting": "running", "serving": "running", "stopped": at_rest}.get(self.state, self.state)
+        if self.state == MemberState.STOPPED:
+            return "paused" if self.job.paused else "idle"
+        return "running" if self.state in {MemberState.STARTING, MemberState.SERVING} else self.state
 
     @property
     def display_since(self) -> float:
@@ -491,7 +496,7 @@ def _with_error_rate(member: MemberView, locations: list[LoadView]) -> MemberVie
     if not locations or member.pid is None:
         return member
     worst = max(locations, key=lambda each: (each.ejected_at is not None, each.error_rate or 0.0))
-    if worst.ejected_at is None or member.state != "serving":
+    if worst.ejected_at is None or member.state != MemberState.SERVING:
         return replace(member, error_rate=worst.error_rate)
     reason = f"{worst.service}: {worst.ejection}" if len(locations) > 1 else worst.ejection
     return replace(member, error_rate=worst.error_rate, ejected_at=worst.ejected_at, ejection=reason)

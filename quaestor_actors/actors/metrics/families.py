@@ -14,12 +14,9 @@ from quaestor_actors.actors.messages.view import UNKNOWN, HostView, LoadView, Me
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.session_usage import SessionTotal
 from quaestor_actors.core.agent.restart_kind import RESTART_KINDS
-from quaestor_actors.core.changes.history import ConfigurationOutcome
 from quaestor_actors.core.etcd.space import SPACE_METRICS
-from quaestor_actors.core.hosts.membership import HostPresence
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import (
     COUNTED_METHODS,
@@ -38,8 +35,19 @@ from quaestor_actors.core.metrics.exposition import (
     MetricType,
     build_histogram_samples,
 )
+from quaestor_actors.core.states import (
+    ConfigurationOutcome,
+    HostPresence,
+    MemberState,
+    StoreConnectionState,
+)
 
-REGISTRY_STATES = ("connecting", "fallback", "following", "degraded")
+REGISTRY_STATES = (
+    StoreConnectionState.CONNECTING,
+    StoreConnectionState.FALLBACK,
+    StoreConnectionState.FOLLOWING,
+    StoreConnectionState.DEGRADED,
+)
 
 CounterReader = Callable[[str], Sequence[float]]
 """A function that returns the numbers in the counter file with the given name."""

@@ -56,9 +56,9 @@ from quaestor_actors.core.registry.registrar_state import (
     OwnRegistrationsComplete,
     RegistrarRules,
     RegistrarState,
-    StoreConnectionState,
 )
 from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
 

@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.adapters.records.runtime_directory import make_private_directory
-from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically

@@ -20,17 +20,12 @@ from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
-from quaestor_actors.core.agent.state import AgentPhase, AgentState
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.member.state import (
-    Health,
-    MemberState,
-    SupervisedMember,
-    strip_successor_suffix,
-    to_successor_id,
-)
+from quaestor_actors.core.member.state import Health, SupervisedMember, strip_successor_suffix, to_successor_id
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.util.atomic_file import write_atomically
 
 FORMAT_VERSION = 3

@@ -18,6 +18,9 @@ from quaestor_actors.cli.terminal.following import create_stderr_progress
 from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.core.diagnosis.problems import describe_leftover_members
 from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.core.states import (
+    HostPresence,
+)
 from quaestor_actors.daemon.launcher.leftover_members import end_unsupervised_members, select_ending_with_cluster
 from quaestor_actors.daemon.launcher.service_unit import find_start_command
 from quaestor_actors.errors import NotRunningError, OperationError
@@ -135,7 +138,9 @@ def _collect_hints(directory: Path) -> list[str]:
         found.append(f"it ran as a service: `{command}` starts it again")
     with suppress(NotRunningError, OperationError):
         if here := read_own_host_name(directory):
-            others = [host.name for host in fetch_status_of_all_hosts(directory).hosts if host.state == "joined"]
+            others = [
+                host.name for host in fetch_status_of_all_hosts(directory).hosts if host.state == HostPresence.JOINED
+            ]
             if others:
                 keeps = "keeps" if len(others) == 1 else "keep"
                 found.append(

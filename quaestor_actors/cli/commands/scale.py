@@ -11,6 +11,9 @@ from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_agent_names
 from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, wait_for_change
 from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.states import (
+    DisplayState,
+)
 from quaestor_actors.operations.actions.scaling import scale_agent
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -71,7 +74,7 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 def print_change(state: GoalState) -> None:
     """Print the result for one member that the scaling starts, stops or replaces."""
     action = {WantedState.GONE: "stop", WantedState.RESTARTED: "replace"}.get(state.goal.outcome, "start")
-    is_gone = state.state == "not there"
+    is_gone = state.state == DisplayState.NOT_THERE
     click.echo(f"{'stop' if is_gone else action} {state.goal.name}: {'gone' if is_gone else format_state(state.state)}")
 
 

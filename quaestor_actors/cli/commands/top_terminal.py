@@ -32,6 +32,9 @@ from quaestor_actors.cli.terminal.top_screen import (
     render_text_page,
     wrap_text_rows,
 )
+from quaestor_actors.core.states import (
+    MemberState,
+)
 from quaestor_actors.errors import NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.actions.members import WANTED_STATE_BY_COMMAND, send_command
 from quaestor_actors.operations.queries.hosts import (
@@ -233,7 +236,7 @@ class TopTerminal:
         """Show the progress of the last command."""
         is_late = time.monotonic() > self._command_sent_at + DEFAULT_TIMEOUT_S
         for state in check_goals(index_hosts_by_name(self._status).values(), self._goals):
-            has_failed = state.progress is GoalProgress.FAILED or state.state == "backing_off"
+            has_failed = state.progress is GoalProgress.FAILED or state.state == MemberState.BACKING_OFF
             reason = f": {state.reason}" if has_failed else ""
             is_settled = is_late or state.progress is not GoalProgress.OPEN
             self._set_status_message(f"{format_state(state.state)}{reason}", is_settled=is_settled)

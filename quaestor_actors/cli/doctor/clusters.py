@@ -19,6 +19,9 @@ from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.selector import format_member_list
+from quaestor_actors.core.states import (
+    MemberState,
+)
 from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_members
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.disks import find_disk_errors
@@ -35,7 +38,7 @@ from quaestor_actors.transport.running_clusters import (
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
-_FAILING_STATES = frozenset({"failed", "backing_off", "degraded"})
+_FAILING_STATES = frozenset({MemberState.FAILED, MemberState.BACKING_OFF, MemberState.DEGRADED})
 """The states of members that need help. Others change by themselves, or were asked for."""
 _DESCRIPTOR_ALERT_SHARE = 0.9
 """The share of its descriptor limit from which a process is reported."""
@@ -208,7 +211,9 @@ def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]
             where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
         )
-    if waiting := [each for each in tree.members if each.state == "pending" and "does not answer;" in each.reason]:
+    if waiting := [
+        each for each in tree.members if each.state == MemberState.PENDING and "does not answer;" in each.reason
+    ]:
         yield Finding(
             check="members",
             severity=Severity.ERROR,

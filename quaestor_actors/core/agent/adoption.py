@@ -16,8 +16,9 @@ from quaestor_actors.core.agent import trial
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, MemberState, SupervisedMember
+from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import AgentPhase, AgentState
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.member.state import MemberState, SupervisedMember
+from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 
 def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:

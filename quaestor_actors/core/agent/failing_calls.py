@@ -24,13 +24,14 @@ from quaestor_actors.core.balancing.ejection import (
     CallCounts,
     fails_clearly_more,
 )
-from quaestor_actors.core.member.state import MemberState, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.offer_question import (
     DEPARTED_MEMBERS_ADDRESS,
     MAX_REPLACED_ADDRESSES,
     CountedCalls,
     ServiceAddress,
 )
+from quaestor_actors.core.states import MemberState
 
 CALL_POLL_INTERVAL_S = 0.5
 

@@ -23,7 +23,6 @@ from quaestor_actors.core.agent.launch import JOB_FINGERPRINT_PREFIX
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
-    AgentPhase,
     AgentState,
     CallsCounted,
     DeadlinesDue,
@@ -57,7 +56,6 @@ from quaestor_actors.core.member.state import (
     MemberDone,
     MemberGaveUp,
     MemberRules,
-    MemberState,
     PortHeld,
     RegisterMember,
     ReplaceRequested,
@@ -77,6 +75,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import AutoShutdown, Strategy
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 GroupStep = tuple[AgentState, tuple[Effect, ...]]
 RELEASED_REASON = "another member needs its port or its data"

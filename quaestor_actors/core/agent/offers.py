@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
-from quaestor_actors.core.member.state import TERMINAL_STATES, MemberState, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import TERMINAL_STATES, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.states import MemberState
 
 MIN_OFFER_TIMEOUT_S = 10.0
 """The shortest time limit. It covers the restart of a balancer, the loss of a host, and an election in etcd."""

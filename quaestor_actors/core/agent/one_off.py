@@ -12,7 +12,8 @@ from types import MappingProxyType
 
 from quaestor_actors.core.agent import trial
 from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, MemberState, SupervisedMember
+from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
+from quaestor_actors.core.states import MemberState
 
 DEFAULT_MAX_RUN_S = MemberRules().max_run_s
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quaestor_actors.core.agent.state import AgentPhase, AgentState
-from quaestor_actors.core.member.state import MemberRules, MemberState, ProcessExited, SpawnProcess, SupervisedMember
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member.state import MemberRules, ProcessExited, SpawnProcess, SupervisedMember
 from quaestor_actors.core.restart import RestartType, Strategy
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 _STATES_USING_START_SLOT = frozenset({MemberState.PENDING, MemberState.STARTING})
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from enum import StrEnum
 
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, MemberState, SupervisedMember
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
+from quaestor_actors.core.states import MemberState
 
 
 class RestartKind(StrEnum):

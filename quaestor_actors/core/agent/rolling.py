@@ -13,7 +13,8 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
-from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, MemberState, SupervisedMember
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
+from quaestor_actors.core.states import MemberState
 
 CHANGED_REASON = "its configuration changed"
 MANUAL_RESTART_REASON = "restarted by hand, one after the other"

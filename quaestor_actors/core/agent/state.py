@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from enum import StrEnum
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
@@ -12,17 +11,7 @@ from quaestor_actors.core.agent.offers import OfferAnswer, PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import Fact, SupervisedMember, strip_successor_suffix
-
-
-class AgentPhase(StrEnum):
-    """The phase of an agent's lifecycle."""
-
-    WAITING = "waiting"
-    """The agent waits for its dependencies; members that already run keep running."""
-    RUNNING = "running"
-    STOPPING = "stopping"
-    GAVE_UP = "gave_up"
-    DONE = "done"
+from quaestor_actors.core.states import AgentPhase
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,13 +13,8 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from types import MappingProxyType
 
-from quaestor_actors.core.member.state import (
-    HEALTHY_STATES,
-    LIVE_STATES,
-    MemberState,
-    SupervisedMember,
-    strip_successor_suffix,
-)
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.states import MemberState
 
 
 class TrialStage(IntEnum):

@@ -3,31 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import Final
 
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.states import ConfigurationOutcome
 
 FILES_SAVED_ORIGIN: Final = "the files were saved"
 """The `HistoryEntry.how` of a configuration that the file watch found."""
-
-
-class ConfigurationOutcome(StrEnum):
-    """How a configuration has turned out."""
-
-    TRIAL = "on_trial"
-    CANARY = "canary"
-    """Some members have proven the configuration, and the others wait for an operator."""
-    GOOD = "good"
-    ROLLED_BACK = "rolled_back"
-    """The configuration failed, and the last good one was restored."""
-    PAUSED = "paused"
-    """The configuration failed, and waits for an operator. The members that it has reached keep it."""
-    REPLACED = "replaced"
-    """The next configuration came before the end of this one's trial."""
-    ABORTED = "aborted"
-    """An operator has ended the trial, and the last good configuration was restored."""
 
 
 _REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})

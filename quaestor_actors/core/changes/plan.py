@@ -14,6 +14,9 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
+from quaestor_actors.core.states import (
+    PlanVerb,
+)
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.core.wire_message import WireMessage
 
@@ -41,7 +44,7 @@ class PlanAction(WireMessage):
     subject: str
     """An agent, a member, a user actor, the balancer, the registry or the cluster."""
     verb: str
-    """`start`, `stop`, `replace` (another process in its place), or `change` (nothing stops)."""
+    """The value of a `PlanVerb`."""
     detail: str
     """A readable description of the values that change. It goes into logs, so it contains no secrets."""
     changes: tuple[ValueChange, ...] = ()
@@ -87,7 +90,9 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
         actions.extend(_plan_removed_agent(agent) if name not in after else _plan_kept_agent(agent, after[name]))
     for name, agent in after.items():
         if name not in before:
-            actions.append(PlanAction(subject=name, verb="start", detail=f"{_describe_member_count(agent)}, added"))
+            actions.append(
+                PlanAction(subject=name, verb=PlanVerb.START.value, detail=f"{_describe_member_count(agent)}, added")
+            )
     actions.extend(_plan_actors(select_local_actors(old), select_local_actors(new)))
     actions.extend(_plan_balancer(old.balancer, new.balancer))
     if old.stores != new.stores:
@@ -227,7 +232,9 @@ def _describe_member_count(agent: AgentSpec) -> str:
 def _plan_removed_agent(agent: AgentSpec) -> list[PlanAction]:
     return [
         PlanAction(
-            subject=agent.agent_type, verb="stop", detail=f"{_describe_member_count(agent)}, no longer configured"
+            subject=agent.agent_type,
+            verb=PlanVerb.STOP.value,
+            detail=(f"{_describe_member_count(agent)}, no longer configured"),
         )
     ]
 
@@ -280,13 +287,13 @@ def _build_action(subject: str, operation: str, changes: tuple[ValueChange, ...]
 
 def _plan_actors(old: Mapping[str, ActorSpec], new: Mapping[str, ActorSpec]) -> list[PlanAction]:
     actions = [
-        PlanAction(subject=name, verb="stop", detail="actor, no longer configured here")
+        PlanAction(subject=name, verb=PlanVerb.STOP.value, detail="actor, no longer configured here")
         for name in old
         if name not in new
     ]
     for name, actor in new.items():
         if name not in old:
-            actions.append(PlanAction(subject=name, verb="start", detail="actor, added"))
+            actions.append(PlanAction(subject=name, verb=PlanVerb.START.value, detail="actor, added"))
         elif changes := diff_specs(old[name], actor):
             operation = "change" if actor.made_of == old[name].made_of else "replace"
             action = _build_action(name, operation, changes)
@@ -298,9 +305,9 @@ def _plan_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[P
     if old == new:
         return []
     if new is None:
-        return [PlanAction(subject="balancer", verb="stop", detail="no longer configured")]
+        return [PlanAction(subject="balancer", verb=PlanVerb.STOP.value, detail="no longer configured")]
     if old is None:
-        return [PlanAction(subject="balancer", verb="start", detail="added")]
+        return [PlanAction(subject="balancer", verb=PlanVerb.START.value, detail="added")]
     return [_build_action("balancer", "replace", diff_specs(old, new))]
 
 

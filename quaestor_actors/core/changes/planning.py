@@ -18,6 +18,9 @@ from quaestor_actors.core.changes.verdict import Canary, ChangeStep, Configurati
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.states import (
+    PlanVerb,
+)
 
 OVERLAP_EFFECT: Final = "two processes run for a moment"
 NO_UNDO_EFFECT: Final = "a rollback does not undo what it has done"
@@ -82,7 +85,10 @@ def plan_change(
         if change is not None and change.canary is not None and canary not in {None, change.canary}:
             detail = f"members of each agent: {change.canary} -> {canary}"
             direct = ChangePlan(
-                actions=(*direct.actions, PlanAction(subject=plan.CANARY_SUBJECT, verb="change", detail=detail))
+                actions=(
+                    *direct.actions,
+                    PlanAction(subject=plan.CANARY_SUBJECT, verb=PlanVerb.CHANGE.value, detail=detail),
+                )
             )
         return PlannedChange(plan=_add_digest(direct, current, new), steps=steps)
     old = (
@@ -123,14 +129,14 @@ def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) 
     """Return what happens, all at once, when a change fails or is aborted; `running` is what has run meanwhile."""
     one_offs = failed.one_off_steps | good.one_off_steps
     processes = (
-        replace(each, verb="change", effect=_NOT_RUN_EFFECT)
-        if each.verb == "replace" and _parse_agent_name(each.subject) in one_offs
+        replace(each, verb=PlanVerb.CHANGE.value, effect=_NOT_RUN_EFFECT)
+        if each.verb == PlanVerb.REPLACE and _parse_agent_name(each.subject) in one_offs
         else each
         for each in plan.build_plan(running, good).actions
-        if each.verb != "change"
+        if each.verb != PlanVerb.CHANGE
     )
     return ChangePlan(
-        actions=(*processes, *(each for each in plan.build_plan(failed, good).actions if each.verb == "change"))
+        actions=(*processes, *(each for each in plan.build_plan(failed, good).actions if each.verb == PlanVerb.CHANGE))
     )
 
 
@@ -154,7 +160,10 @@ def _add_undo_actions(
     changed = {
         each for name, member in members.items() if member.is_changed for each in (name, _parse_agent_name(name))
     }
-    return (*actions, *(each for each in from_trial if each.subject in changed - named and each.verb != "change"))
+    return (
+        *actions,
+        *(each for each in from_trial if each.subject in changed - named and each.verb != PlanVerb.CHANGE),
+    )
 
 
 def _add_digest(found: ChangePlan, old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
@@ -270,9 +279,11 @@ class _ChangePlanner:
     def annotate_actions(self, actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
         """Return actions with their steps and effects, in the order of the steps."""
         actions = tuple(actions)
-        starting = {_parse_agent_name(each.subject) for each in actions if each.verb in {"start", "replace"}}
+        starting = {
+            _parse_agent_name(each.subject) for each in actions if each.verb in {PlanVerb.START, PlanVerb.REPLACE}
+        }
         again = [
-            PlanAction(subject=name, verb="start", detail="it has not completed")
+            PlanAction(subject=name, verb=PlanVerb.START.value, detail="it has not completed")
             for name in self._new_agents
             if actions and name in self._one_offs_to_run - starting
         ]
@@ -285,17 +296,17 @@ class _ChangePlanner:
     def _annotate_action(self, action: PlanAction, *, is_at_once: bool) -> PlanAction:
         name = _parse_agent_name(action.subject)
         if name not in self._old_agents and name not in self._new_agents:
-            if (action.subject, action.verb) == ("balancer", "replace"):
+            if (action.subject, action.verb) == ("balancer", PlanVerb.REPLACE):
                 action = replace(action, effect="it restarts, and gives clients no answer meanwhile", has_gap=True)
             return action if is_at_once else replace(action, step=self._commit_step)
-        if action.verb == "stop":
+        if action.verb == PlanVerb.STOP:
             return self._annotate_stop(action, name)
         if name not in self._agents_on_trial:
             return replace(action, step=self._commit_step)
-        if name in self._one_offs and action.verb != "change":
+        if name in self._one_offs and action.verb != PlanVerb.CHANGE:
             return self._annotate_one_off(action, name)
         action = replace(action, step=self._step_by_agent.get(name, 0))
-        return self._annotate_replacement(action, name) if action.verb == "replace" else action
+        return self._annotate_replacement(action, name) if action.verb == PlanVerb.REPLACE else action
 
     def _annotate_stop(self, action: PlanAction, name: str) -> PlanAction:
         if (conflict := self._conflicts_by_subject.get(action.subject)) is not None:
@@ -322,7 +333,7 @@ class _ChangePlanner:
 
     def _annotate_one_off(self, action: PlanAction, name: str) -> PlanAction:
         if name not in self._one_offs_to_run:
-            return replace(action, verb="change", step=self._commit_step, effect=_NOT_RUN_EFFECT)
+            return replace(action, verb=PlanVerb.CHANGE.value, step=self._commit_step, effect=_NOT_RUN_EFFECT)
         limit_s = self._new_agents[name].max_run_s or one_off.DEFAULT_MAX_RUN_S
         return replace(
             action, step=self._step_by_agent[name], effect=f"must complete within {limit_s:g} s; {NO_UNDO_EFFECT}"
@@ -332,7 +343,7 @@ class _ChangePlanner:
         member, agent = self._members.get(action.subject, RunningMember()), self._new_agents[name]
         if member.is_stopped:
             later = f"{action.detail}; it is stopped, and changes at its next start"
-            return replace(action, verb="change", detail=later, step=self._commit_step)
+            return replace(action, verb=PlanVerb.CHANGE.value, detail=later, step=self._commit_step)
         if member.has_completed:
             return action
         if not (why := self._explain_gap(action.subject) if name in self._old_agents else explain_no_successor(agent)):

@@ -6,8 +6,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from quaestor_actors.core.hosts.membership import HostPresence, KnownHost
-from quaestor_actors.core.tree.child_actors import ActorState, ChildActor
+from quaestor_actors.core.hosts.membership import KnownHost
+from quaestor_actors.core.states import ActorState, HostPresence
+from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.wire_message import WireMessage
 
 _MAX_LISTED_NAMES = 8

@@ -18,13 +18,13 @@ from quaestor_actors.core.member.state import (
     CompletedElsewhere,
     Fact,
     MemberRules,
-    MemberState,
     ProcessExited,
     SpawnFailed,
     StartDeferred,
     StartRequested,
     SupervisedMember,
 )
+from quaestor_actors.core.states import MemberState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

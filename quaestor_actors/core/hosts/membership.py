@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
 from types import MappingProxyType
 from typing import Any
 
 from quaestor_actors.core import wire_message
+from quaestor_actors.core.states import (
+    HostPresence,
+)
 
 HOST_CAPABILITY = "Quaestor Host"
 """Capability of an actor system: the name of its host."""
@@ -29,19 +31,7 @@ _REFUSAL_REASON = (
     "it closes this host's connections without an answer, as it does for another cookie, and for an address that its "
     "`hosts` and `allowedNetworks` lack; its system.log says which"
 )
-_SILENCE_REASONS = {"awaited": "not heard yet", "lost": "not heard any more"}
-
-
-class HostPresence(StrEnum):
-    """The state of a host, as this host knows it."""
-
-    HERE = "here"
-    """The host is this one."""
-    AWAITED = "awaited"
-    """The host has sent nothing since this one began to listen."""
-    JOINED = "joined"
-    LOST = "lost"
-    """The host was online, and is silent now or has left."""
+_SILENCE_REASONS = {HostPresence.AWAITED: "not heard yet", HostPresence.LOST: "not heard any more"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

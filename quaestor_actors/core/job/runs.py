@@ -16,7 +16,6 @@ from typing import Final, assert_never
 
 from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import (
-    AgentPhase,
     AgentState,
     Event,
     MemberFactReported,
@@ -33,13 +32,13 @@ from quaestor_actors.core.member.state import (
     DrainRequested,
     Effect,
     MemberRules,
-    MemberState,
     ProcessExited,
     StartRequested,
     StopRequested,
     SupervisedMember,
 )
 from quaestor_actors.core.spec import JobSpec, MissedRuns, OverlappingRuns
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 MAX_START_DELAY_S: Final = 60.0
 """How many seconds late a run may start. That covers a restart of the cluster, and a move to another host."""

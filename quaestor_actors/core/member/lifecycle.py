@@ -43,7 +43,6 @@ from quaestor_actors.core.member.state import (
     MemberDone,
     MemberGaveUp,
     MemberRules,
-    MemberState,
     MemberTransition,
     MemoryMeasured,
     PortHeld,
@@ -69,6 +68,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.restart import RestartType, compute_jitter_factor, derive_random_for_name
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, SECONDS_PER_HOUR
+from quaestor_actors.core.states import MemberState
 
 KILL_RETRY_S = 1.0
 """The seconds after SIGKILL at which a surviving process is killed again; nothing else can be done about it."""

@@ -11,22 +11,7 @@ from enum import StrEnum
 
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
-
-
-class MemberState(StrEnum):
-    """The state of a member in its lifecycle; docs/lifecycle.md explains each state."""
-
-    PENDING = "pending"
-    STARTING = "starting"
-    SERVING = "serving"
-    DRAINED = "drained"
-    """As good as serving, but taken out of discovery by hand."""
-    DEGRADED = "degraded"
-    DRAINING = "draining"
-    STOPPING = "stopping"
-    STOPPED = "stopped"
-    BACKING_OFF = "backing_off"
-    FAILED = "failed"
+from quaestor_actors.core.states import MemberState
 
 
 class Health(StrEnum):

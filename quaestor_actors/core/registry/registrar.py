@@ -26,9 +26,9 @@ from quaestor_actors.core.registry.registrar_state import (
     OwnRegistrationsComplete,
     RegistrarRules,
     RegistrarState,
-    StoreConnectionState,
     StoredLocation,
 )
+from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import RevokeLease, WriteDone, WriteFailed, WriteKeys
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from enum import StrEnum
 from types import MappingProxyType
 
 from quaestor_actors.core import follower
@@ -51,18 +50,6 @@ class HeldLocation:
 
     registration: Registration
     expires_at: float
-
-
-class StoreConnectionState(StrEnum):
-    """The state of the connection to the store, for people."""
-
-    CONNECTING = "connecting"
-    """The store has not answered yet, and followers have no view."""
-    FALLBACK = "fallback"
-    """The store has never answered; followers have a view without it."""
-    FOLLOWING = "following"
-    DEGRADED = "degraded"
-    """The store is lost; followers keep their last view."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,11 +18,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
 from types import MappingProxyType
 from typing import assert_never
 
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import hang_detection
 from quaestor_actors.core.tree.hang_detection import MissedDeadline, ProcessActivity
 
@@ -45,22 +45,6 @@ MOVED_REASON = "moved to another process"
 
 CARRIER_ENDED_REASON = "the process that carried it ended; restarted"
 """The reason of an actor that was created again only because its carrier has ended."""
-
-
-class ActorState(StrEnum):
-    """The states in the life of an actor."""
-
-    PENDING = "pending"
-    STARTING = "starting"
-    RUNNING = "running"
-    CRASHED = "crashed"
-    BACKING_OFF = "backing_off"
-    STOPPING = "stopping"
-    STOPPED = "stopped"
-    DONE = "done"
-    """The actor has ended by itself, and is not restarted."""
-    FAILED = "failed"
-    """The supervisor has given the actor up."""
 
 
 FINAL_ACTOR_STATES = frozenset({ActorState.STOPPED, ActorState.DONE, ActorState.FAILED})

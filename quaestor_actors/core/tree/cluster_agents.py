@@ -13,11 +13,12 @@ from typing import Any, assert_never
 
 from quaestor_actors.core.agent import one_off, trial
 from quaestor_actors.core.agent.rolling import list_outdated_members
-from quaestor_actors.core.agent.state import AgentPhase, AgentState
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import TrialStage
-from quaestor_actors.core.member.state import LIVE_STATES, TERMINAL_STATES, MemberState
+from quaestor_actors.core.member.state import LIVE_STATES, TERMINAL_STATES
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 
 

@@ -15,8 +15,9 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import assert_never
 
-from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES, MemberState
+from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
+from quaestor_actors.core.states import MemberState
 
 TREE_START_S = 5.0
 """How long the tree itself may take before its members begin to start."""

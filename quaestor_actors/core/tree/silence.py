@@ -10,7 +10,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ActorState, ChildActor
+from quaestor_actors.core.states import ActorState
+from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActor
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
 ANSWER_MAX_AGE_S: Final = 1.0

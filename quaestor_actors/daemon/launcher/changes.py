@@ -16,13 +16,14 @@ from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.conflicts import list_ports
-from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_steps
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeVerdict, ConfigurationChange, StepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import OperationError
 
 LAUNCHED = "launched"

@@ -16,13 +16,19 @@ from enum import StrEnum
 from types import TracebackType
 from typing import TextIO
 
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    MemberState,
+)
+
 LOG_FORMAT_VARIABLE = "QUAESTOR_LOG_FORMAT"
 LOGGER = "quaestor"
 
 SUBJECT_WIDTH = 12
 STATE_WIDTH = 12
 
-_ERROR_STATES = frozenset({"failed", "gave_up", "crashed"})
+_ERROR_STATES = frozenset({MemberState.FAILED, AgentPhase.GAVE_UP, ActorState.CRASHED})
 _WARNING_STATES = frozenset({"backing_off", "degraded", "fallback", "lost", "rejected", "withheld"})
 
 

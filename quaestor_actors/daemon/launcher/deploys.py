@@ -26,15 +26,15 @@ from quaestor_actors.actors.messages.launcher import (
 )
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_owner_name, find_user_name
-from quaestor_actors.core.agent.state import AgentPhase
 from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
-from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN, HistoryEntry
 from quaestor_actors.core.changes.planning import PlannedChange, plan_change, plan_rollback
 from quaestor_actors.core.changes.verdict import edit_previous_spec, try_parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.states import AgentPhase, ConfigurationOutcome
 from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.daemon.launcher.requested_changes import RequestedChanges

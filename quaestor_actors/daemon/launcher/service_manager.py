@@ -9,10 +9,9 @@ from typing import assert_never
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import UNKNOWN
 from quaestor_actors.adapters.machine.systemd import SystemdNotifier
-from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import readiness
-from quaestor_actors.core.tree.child_actors import ActorState
 from quaestor_actors.daemon.root.child_plans import BALANCER
 
 

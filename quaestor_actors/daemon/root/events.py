@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.tree.child_actors import ActorState
+from quaestor_actors.core.states import ActorState
 
 RING_NAME = "cluster.events"
 

@@ -29,7 +29,7 @@ from quaestor_actors.core.hosts.grants import (
 )
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.spec import ClusterSpec, Slot
-from quaestor_actors.core.tree.child_actors import ActorState
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.daemon.root.child_plans import COORDINATOR, ChildPlans, format_supervisor_name
 from quaestor_actors.daemon.root.events import RootEventRecorder
 

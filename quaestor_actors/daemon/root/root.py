@@ -85,7 +85,7 @@ from quaestor_actors.actors.messages.view import ConfigurationView, RegistryView
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.adapters.records.term_file import TermFile
-from quaestor_actors.core.agent.state import AgentPhase, ReplaceAll
+from quaestor_actors.core.agent.state import ReplaceAll
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.planning import plan_change
 from quaestor_actors.core.changes.verdict import ConfigurationChange, edit_previous_spec
@@ -95,9 +95,13 @@ from quaestor_actors.core.etcd.space import derive_space_rules
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.hosts.membership import ROOT_CAPABILITY
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import LOAD_BALANCER, ClusterSpec, Condition
+from quaestor_actors.core.states import (
+    AgentPhase,
+    ClusterPhase,
+    MemberState,
+)
 from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
 from quaestor_actors.core.wire_message import fill_missing_fields
@@ -266,7 +270,9 @@ class RootSupervisor(ProcessActor):
         if message.identity.incarnation == 1:
             remove_counter_files(message.state_directory)
         restarted = f"every actor was started again (tree number {message.identity.incarnation})"
-        self._events.record_cluster_phase("running", "launched" if message.identity.incarnation == 1 else restarted)
+        self._events.record_cluster_phase(
+            ClusterPhase.RUNNING.value, "launched" if message.identity.incarnation == 1 else restarted
+        )
         self._plans = ChildPlans(message, lambda name: self._cluster.agents[name].may_start)
         self._cluster = cluster_agents.create_cluster_agents(self._spec)
         self._floating_agents = FloatingAgents(self, self._plans, TermFile(message.state_directory), self._events)
@@ -326,7 +332,7 @@ class RootSupervisor(ProcessActor):
         return EndReply(request_id=request.request_id)
 
     def _stop_children(self, reason: str, *, force: bool, failed: bool = False) -> None:
-        self._events.record_cluster_phase("stopping", reason)
+        self._events.record_cluster_phase(ClusterPhase.STOPPING.value, reason)
         for follower in self._followers.values():
             follower.send(ClusterEnding(reason=reason, has_failed=failed))
         self._floating_agents.leave_cluster()

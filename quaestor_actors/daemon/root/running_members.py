@@ -10,8 +10,9 @@ from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.changes.interim import index_by_type
 from quaestor_actors.core.changes.planning import RunningMember
-from quaestor_actors.core.member.state import HEALTHY_STATES, MemberState
+from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
 
 if TYPE_CHECKING:

@@ -16,11 +16,10 @@ from quaestor_actors.actors.messages.user_actor import (
     FindActorOnThisHost,
     FindActorReply,
 )
-from quaestor_actors.core.agent.state import AgentPhase
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem, check_actor_availability
 from quaestor_actors.core.hosts.selector import qualify_with_host, split_selector
 from quaestor_actors.core.spec import ActorSpec
-from quaestor_actors.core.tree.child_actors import ActorState
+from quaestor_actors.core.states import ActorState, AgentPhase
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, ClusterAgents
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.daemon.root.child_plans import HOSTS, ChildPlans, format_user_actor_name

@@ -24,12 +24,12 @@ from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER
 from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import cluster_agents, silence
-from quaestor_actors.core.tree.child_actors import ActorState, ChildActor
+from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents, TrackedAgent
 from quaestor_actors.daemon.root.child_plans import AGENTS, PROBER, ChildPlans, format_supervisor_name
 from quaestor_actors.daemon.root.events import RootEventRecorder

@@ -21,6 +21,9 @@ from quaestor_actors.core.backup.contents import Backup, JobName
 from quaestor_actors.core.job.record import JobHistory, format_job_record, restore_record
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.peers.group import RESTORE_CANDIDATE
+from quaestor_actors.core.states import (
+    HostPresence,
+)
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.queries.backup import list_floating_members, list_members
 from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_cluster_etcd, list_daemon_etcds
@@ -101,7 +104,7 @@ def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
     from quaestor_actors.adapters.etcd.backup import read_snapshot
 
     stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
-    here = next((name for name, host in hosts.items() if host.state == "here"), "")
+    here = next((name for name, host in hosts.items() if host.state == HostPresence.HERE), "")
     if here and stored.hosts and here not in stored.hosts:
         listed = ", ".join(sorted(stored.hosts))
         raise ConflictError(f"another host's configuration does not list {here}: restore the backup on one of {listed}")

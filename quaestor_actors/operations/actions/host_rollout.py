@@ -9,11 +9,15 @@ from pathlib import Path
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.core.changes.confirmation import compute_plan_digest, explain_digest_mismatch, split_digest
-from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN, ConfigurationOutcome
+from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN
 from quaestor_actors.core.changes.plan import CANARY_SUBJECT, ChangePlan
 from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.states import (
+    ConfigurationOutcome,
+    PlanVerb,
+)
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.actions.first_release import send_to_first_release
 from quaestor_actors.operations.queries.hosts import (
@@ -205,7 +209,7 @@ def _build_wanted_configuration(
     wanted = WantedConfiguration(
         number=number,
         canary=try_parse_canary(request.canary),
-        new_agents=frozenset(action.subject for action in plan.actions if action.verb == "start"),
+        new_agents=frozenset(action.subject for action in plan.actions if action.verb == PlanVerb.START),
     )
     last = None if before is None else before.change
     if last is None or last.number != number:

@@ -12,7 +12,10 @@ from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.core.changes.history import ConfigurationOutcome
+from quaestor_actors.core.states import (
+    ConfigurationOutcome,
+    MemberState,
+)
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
@@ -81,7 +84,7 @@ def prepare_abort(directory: Path) -> TrialDecision:
     """
     before = fetch_local_status(directory).tree
     change = before.change
-    if change is None or change.former is None or change.result not in {*TRIAL_RESULTS, "paused"}:
+    if change is None or change.former is None or change.result not in {*TRIAL_RESULTS, ConfigurationOutcome.PAUSED}:
         back = f"`{format_advised_command('rollback')}` restores a previous one"
         raise ConflictError(f"no configuration is on trial in the cluster {directory.name!r}; {back}")
     return _build_decision(
@@ -98,7 +101,7 @@ def _build_decision(
     step: ConfigurationAction, before: TreeView, change: ConfigurationView, affected_members: Iterable[MemberView]
 ) -> TrialDecision:
     members = tuple(affected_members)
-    restarted = [each.member for each in members if each.state != "stopped" or each.completed]
+    restarted = [each.member for each in members if each.state != MemberState.STOPPED or each.completed]
     return TrialDecision(
         step=step,
         change=change,

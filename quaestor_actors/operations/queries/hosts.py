@@ -18,6 +18,9 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import SystemRecord
+from quaestor_actors.core.states import (
+    HostPresence,
+)
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.remarks import emit_remark
@@ -318,5 +321,5 @@ def index_hosts_by_name(status: ClusterStatus) -> dict[str, HostView]:
 
 def explain_unreachable_host(host: HostView) -> str:
     """Return, for people, why a host cannot be reached."""
-    state = "" if host.state == "joined" else f" is {host.state}"
+    state = "" if host.state == HostPresence.JOINED else f" is {host.state}"
     return f"{host.name}, which{state or ' is there'}: {host.reason}"

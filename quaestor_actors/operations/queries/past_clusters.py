@@ -6,6 +6,9 @@ from contextlib import suppress
 
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.core.event import EventKind
+from quaestor_actors.core.states import (
+    ClusterPhase,
+)
 from quaestor_actors.errors import NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.records import find_log_directory
@@ -33,7 +36,7 @@ def describe_last_shutdown(name: str | None) -> str:
     own = [event for event in events if event.kind is EventKind.CLUSTER]
     if not own:
         return ""
-    if own[-1].after == "running":
+    if own[-1].after == ClusterPhase.RUNNING:
         return f"{directory.name} was killed after {format_clock_time(events[-1].at)}, or the machine was"
-    reason = next((event.reason for event in reversed(own) if event.after == "stopping"), own[-1].reason)
+    reason = next((event.reason for event in reversed(own) if event.after == ClusterPhase.STOPPING), own[-1].reason)
     return f"{directory.name} stopped at {format_clock_time(own[-1].at)}: {extract_cause(reason)}"

@@ -10,13 +10,16 @@ from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView,
 from quaestor_actors.core.agent.rolling import CHANGED_REASON
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import format_member_list
+from quaestor_actors.core.states import (
+    MemberState,
+)
 from quaestor_actors.operations.views.listing import Column, TableTier, render_table
 from quaestor_actors.operations.views.status import build_errors_column, sort_members
 from quaestor_actors.operations.views.text import NO_VALUE
 from quaestor_actors.operations.views.top import format_decimal
 
 _STARTING_STATES = frozenset({"starting", "successor starting"})
-_FIRST_STATES = frozenset({"starting", "serving"})
+_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})
 """The states in which a member first has a configuration: a new start, or a successor that already serves."""
 _PREVIOUS_PREFIX = "former "
 
@@ -87,7 +90,7 @@ def _build_side(
         configuration_number=tree.change.number if is_canary else tree.change.former or 0,
         is_canary=is_canary,
         members=tuple(each.member for each in members),
-        serving_count=sum(each.state == "serving" for each in members),
+        serving_count=sum(each.state == MemberState.SERVING for each in members),
         failures=sum(each.failures for each in counts),
         restarts=sum(each.restarts for each in counts),
         load=_compute_mean(list(map_loads_to_members(members, loads).values())),

@@ -12,10 +12,13 @@ from typing import Any
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.core.states import (
+    ConfigurationOutcome,
+)
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.text import format_timestamp
 
-TRIAL_RESULTS = frozenset({"on_trial", "canary"})
+TRIAL_RESULTS = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The results of a configuration that only some members may have so far."""
 
 
@@ -40,7 +43,7 @@ def format_change_lines(
     trial = []
     if change is not None and change.result in TRIAL_RESULTS and change.former is not None:
         trial = [_describe_trial(change, agents, now, there)]
-    if change is not None and change.result == "paused":
+    if change is not None and change.result == ConfigurationOutcome.PAUSED:
         back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
         return [f"{change.differs}; correct the files, or {back}", *format_refusal_lines(config_errors)]
     if config_errors or change is None or not change.differs:

@@ -10,6 +10,9 @@ from typing import Any
 
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.states import (
+    MemberState,
+)
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
@@ -101,7 +104,11 @@ def format_event_state(event: Event, state: str) -> str:
 
 def format_event_reason(event: Event) -> str:
     """Return the reason of an event for people. A member serves because it was restarted, not because it had failed."""
-    found = _RESTART_REASON_PATTERN.fullmatch(event.reason) if event.after in {"starting", "serving"} else None
+    found = (
+        _RESTART_REASON_PATTERN.fullmatch(event.reason)
+        if event.after in {MemberState.STARTING, MemberState.SERVING}
+        else None
+    )
     return f"{found[2]}: {found[1]}" if found else event.reason
 
 

@@ -21,6 +21,10 @@ from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.states import (
+    ActorState,
+    MemberState,
+)
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.changes import build_change_document, format_change_lines
 from quaestor_actors.operations.views.events import (
@@ -63,11 +67,11 @@ MAX_OUTPUT_LINES = 10
 _MAX_MEMBERS = 10
 """The maximum number of members that an agent's screen names."""
 
-_NEXT_STEP_BY_ACTOR_STATE = {
-    "failed": "nothing, until its configuration changes or the cluster is started again",
-    "done": "nothing",
-    "backing_off": "the next try",
-    "crashed": "another one, as soon as its process has ended",
+_NEXT_STEP_BY_ACTOR_STATE: dict[str, str] = {
+    ActorState.FAILED: "nothing, until its configuration changes or the cluster is started again",
+    ActorState.DONE: "nothing",
+    ActorState.BACKING_OFF: "the next try",
+    ActorState.CRASHED: "another one, as soon as its process has ended",
 }
 
 Line = tuple[TextSpan, ...]
@@ -299,7 +303,9 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
         facts.append(("supervisor", f"{format_state(supervisor.state)}, {pid}, restarts: {supervisor.restarts}"))
     facts.append(("restarts", _describe_restart_intensity(explanation)))
     # Members that serve come last: they matter least here.
-    ordered = sorted(explanation.members, key=lambda one: (one.display_state == "serving", -(one.error_rate or 0.0)))
+    ordered = sorted(
+        explanation.members, key=lambda one: (one.display_state == MemberState.SERVING, -(one.error_rate or 0.0))
+    )
     for number, one in enumerate(ordered[:_MAX_MEMBERS]):
         label = "" if number else "members"
         state = (

@@ -7,14 +7,18 @@ from dataclasses import dataclass
 from datetime import datetime, tzinfo
 from typing import Any, Final
 
-from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.verdict import describe_steps
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.core.states import (
+    ConfigurationOutcome,
+)
 from quaestor_actors.operations.views.explain import format_labelled_facts
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier, TextSpan
 from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state, format_timestamp
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 
+_IN_FORCE = "in force"
 _RESULT_COLOURS: Final = {
     ConfigurationOutcome.TRIAL: Colour.YELLOW,
     ConfigurationOutcome.CANARY: Colour.YELLOW,
@@ -37,12 +41,12 @@ class HistoryRow:
     def result(self) -> str:
         """The result for people."""
         is_proven = self.entry.result is ConfigurationOutcome.GOOD
-        return "in force" if self.is_in_force and is_proven else format_state(self.entry.result)
+        return _IN_FORCE if self.is_in_force and is_proven else format_state(self.entry.result)
 
     @property
     def colour(self) -> Colour | None:
         """The colour of the result; None for a configuration that is no longer in force."""
-        return Colour.GREEN if self.result == "in force" else _RESULT_COLOURS.get(self.entry.result)
+        return Colour.GREEN if self.result == _IN_FORCE else _RESULT_COLOURS.get(self.entry.result)
 
     @property
     def details(self) -> str:

@@ -8,6 +8,9 @@ from typing import Any
 
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.core.states import (
+    MemberState,
+)
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
@@ -40,7 +43,7 @@ class HostRow:
             return NO_VALUE
         members = self.view.tree.members
         services = [member for member in members if member.job is None]
-        return f"{sum(member.state == 'serving' for member in services)}/{len(services)}"
+        return f"{sum(member.state == MemberState.SERVING for member in services)}/{len(services)}"
 
     def describe_reason(self, now: float) -> str:
         """Return why the host is in its state, and how old its last answer is if it does not answer."""
@@ -101,7 +104,7 @@ def _build_row_document(row: HostRow, now: float) -> dict[str, Any]:
     return {
         **build_host_document(row.view, now),
         "members": None if members is None else len(members),
-        "serving": None if members is None else sum(member.state == "serving" for member in members),
+        "serving": None if members is None else sum(member.state == MemberState.SERVING for member in members),
         "coordinates": row.is_coordinator,
     }
 

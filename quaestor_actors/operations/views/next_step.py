@@ -8,6 +8,10 @@ from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.states import (
+    DisplayState,
+    MemberState,
+)
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.problems import find_member_problems, find_missing_prerequisite
@@ -20,7 +24,7 @@ RECENT_FAILURE_S = 3600.0
 
 def describe_state_reason(member_view: MemberView, agent: AgentView | None) -> str:
     """Return the reason for a member's state, for people; for a waiting member, what it waits for."""
-    if member_view.state == "pending" and agent is not None and agent.waits_for:
+    if member_view.state == MemberState.PENDING and agent is not None and agent.waits_for:
         return f"waits for {', '.join(agent.waits_for)}"
     return member_view.ejection or member_view.reason
 
@@ -45,25 +49,25 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
     format_time = format_time or (lambda at: _format_due_time(at - now))
     due = NO_VALUE if member_view.deadline is None else format_time(member_view.deadline)
     match member_view.state:
-        case "stopped" | "serving" if member_view.job is not None:
+        case MemberState.STOPPED | MemberState.SERVING if member_view.job is not None:
             return _describe_next_run(member_view.member, member_view.job, host, format_time)
-        case "serving" if member_view.ejected_at is not None:
+        case MemberState.SERVING if member_view.ejected_at is not None:
             return "it gets a few calls from time to time, and its full share when they succeed"
-        case "unknown":
+        case DisplayState.UNKNOWN:
             return "known again when its supervisor answers; one that hangs is replaced"
-        case "pending":
+        case MemberState.PENDING:
             return _describe_pending_start(member_view, agent)
-        case "starting":
+        case MemberState.STARTING:
             return f"stopped and started again {due} if it does not serve before"
-        case "degraded":
+        case MemberState.DEGRADED:
             return f"checked again {due}; replaced if that fails often enough"
-        case "draining":
+        case MemberState.DRAINING:
             return f"asked to end {due} or as soon as no request is running"
-        case "stopping":
+        case MemberState.STOPPING:
             return f"killed {due} if it has not ended before"
-        case "backing_off":
+        case MemberState.BACKING_OFF:
             return f"next try {due}"
-        case "drained" | "stopped" | "failed":
+        case MemberState.DRAINED | MemberState.STOPPED | MemberState.FAILED:
             return _describe_inactive_member(member_view, host)
         case _:
             return _describe_recycling(member_view, format_time)
@@ -71,7 +75,7 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
 
 def list_advice(member_view: MemberView, agent: AgentView, now: float, *, host: str = "") -> list[str]:
     """Return advice on a member that is failing or has failed recently; empty if it is healthy."""
-    if member_view.state == "pending" and agent.waits_for:
+    if member_view.state == MemberState.PENDING and agent.waits_for:
         others = dict.fromkeys(each.partition(" ")[0] for each in agent.waits_for)
         return [
             f"see why {other} is not ready: {format_advised_command('explain', qualify_with_host(other, host))}"
@@ -82,14 +86,16 @@ def list_advice(member_view: MemberView, agent: AgentView, now: float, *, host: 
         return []
     name = qualify_with_host(member_view.member, host)
     fix = suggest_remedy(found[0].reason if found else extract_cause(member_view.last_failure), agent.agent)
-    lines = [f"it serves again; if it fails once more: {fix}" if member_view.display_state == "serving" else fix]
+    lines = [
+        f"it serves again; if it fails once more: {fix}" if member_view.display_state == MemberState.SERVING else fix
+    ]
     if member_view.incarnation:
         lines.append(f"see everything that it has written: {format_advised_command('logs', name)}")
     if member_view.job is not None:
         lines.append(f"then run it again: {format_advised_command('run-now', name)}")
-    elif member_view.state in {"failed", "stopped"}:
+    elif member_view.state in {MemberState.FAILED, MemberState.STOPPED}:
         lines.append(f"then start it again: {format_advised_command('start', name)}")
-    elif member_view.state == "backing_off":
+    elif member_view.state == MemberState.BACKING_OFF:
         lines.append(f"it is tried again by itself; to do that at once: {format_advised_command('restart', name)}")
     return lines
 
@@ -121,7 +127,7 @@ def _describe_inactive_member(member_view: MemberView, host: str) -> str:
     start = format_advised_command("start", qualify_with_host(member_view.member, host))
     if member_view.completed:
         return f"nothing, as its work is done; to run it again: {start}"
-    if member_view.state != "drained":
+    if member_view.state != MemberState.DRAINED:
         return f"nothing, until you start it: {start}"
     first = "finishes its requests; then " if member_view.awaits_idle else ""
     return f"{first}nothing, until you put it back: {start}"

@@ -11,6 +11,10 @@ from quaestor_actors.actors.messages.view import MemberView, TreeView
 from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_digests
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction, summarize_actions
 from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.states import (
+    MemberState,
+    PlanVerb,
+)
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, resolve_document
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -24,7 +28,12 @@ _COLUMNS: tuple[Column[PlanAction], ...] = (
 _INDENT = " " * 9
 """The indent of continuation lines, which aligns them with the subject."""
 
-_ACTION_BY_STATE = {"pending": "start", "starting": "start", "draining": "stop", "stopping": "stop"}
+_ACTION_BY_STATE: dict[str, str] = {
+    MemberState.PENDING: PlanVerb.START.value,
+    MemberState.STARTING: PlanVerb.START.value,
+    MemberState.DRAINING: PlanVerb.STOP.value,
+    MemberState.STOPPING: PlanVerb.STOP.value,
+}
 """The action that is in progress for a member, by the member's state."""
 
 
@@ -32,7 +41,7 @@ def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
     """Return the actions that a cluster has not finished yet, or not begun, for the configuration in force."""
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
     return tuple(
-        PlanAction(subject=one.member, verb="replace", detail=_describe_progress(one))
+        PlanAction(subject=one.member, verb=PlanVerb.REPLACE.value, detail=_describe_progress(one))
         if one.member in to_replace
         else PlanAction(subject=one.member, verb=_ACTION_BY_STATE[one.state], detail=_describe_progress(one))
         for one in sort_members(tree)

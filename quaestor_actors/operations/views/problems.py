@@ -13,6 +13,10 @@ from dataclasses import dataclass
 from quaestor_actors.actors.messages.view import UNKNOWN, AgentView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, format_member_list, qualify_with_host
+from quaestor_actors.core.states import (
+    DisplayState,
+    MemberState,
+)
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
@@ -21,7 +25,7 @@ MAX_PROBLEMS = 3
 """The maximum number of problems that a screen explains; the others are only counted."""
 
 _LABEL_WIDTH = 10
-_GIVEN_UP_STATES = frozenset({"failed", "stopped"})
+_GIVEN_UP_STATES = frozenset({MemberState.FAILED, MemberState.STOPPED})
 _UP_STATES = frozenset({"serving"})
 _JOB_KIND = "job"
 _NUMBERS = re.compile(r"\d+")
@@ -157,7 +161,7 @@ def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
 
 def find_missing_prerequisite(one: MemberView, agent: AgentView) -> str:
     """Return the missing prerequisite of a member's start, such as a directory; empty if there is none."""
-    is_blocked = one.state == "pending" and not agent.waits_for and extract_cause(one.reason) == agent.reason
+    is_blocked = one.state == MemberState.PENDING and not agent.waits_for and extract_cause(one.reason) == agent.reason
     return agent.reason if is_blocked else ""
 
 
@@ -165,25 +169,25 @@ def _diagnose_member(one: MemberView, agent: AgentView) -> tuple[str, str] | Non
     """Return a member's symptom and its cause; None if it is healthy, or has ended on purpose."""
     why = extract_cause(one.last_failure or one.reason)
     match one.state:
-        case "unknown":
+        case DisplayState.UNKNOWN:
             return f"is unknown since {format_clock_time(one.since)}", extract_cause(one.reason)
         case _ if one.job is not None and one.failed_at is not None:
             return f"failed at {format_clock_time(one.failed_at)}", one.last_failure
-        case "pending" if missing := find_missing_prerequisite(one, agent):
+        case MemberState.PENDING if missing := find_missing_prerequisite(one, agent):
             return f"cannot start since {format_clock_time(one.since)}", missing
-        case "degraded":
+        case MemberState.DEGRADED:
             return f"does not serve since {format_clock_time(one.since)}", extract_cause(one.reason)
-        case "failed":
+        case MemberState.FAILED:
             return f"{_describe_failures(one)}; given up at {format_clock_time(one.since)}", why
-        case "stopped" if one.last_failure and one.reason.startswith(one.last_failure):
+        case MemberState.STOPPED if one.last_failure and one.reason.startswith(one.last_failure):
             return f"{_describe_failures(one)}; not restarted", why
-        case "backing_off":
+        case MemberState.BACKING_OFF:
             return _describe_failures(one), why
-        case "stopped" | "drained":
+        case MemberState.STOPPED | MemberState.DRAINED:
             return None
-        case "serving" if one.ejected_at is not None:
+        case MemberState.SERVING if one.ejected_at is not None:
             return f"ejected at {format_clock_time(one.ejected_at)}", one.ejection
-        case "serving":
+        case MemberState.SERVING:
             # If one restart has helped, the `!` after its state is enough.
             is_new = one.failures > 1
             return (

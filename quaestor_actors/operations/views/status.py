@@ -37,6 +37,13 @@ from quaestor_actors.core.hosts.selector import (
     split_selector,
 )
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    HostPresence,
+    MemberState,
+    StoreConnectionState,
+)
 from quaestor_actors.operations.views import jobs
 from quaestor_actors.operations.views.changes import TRIAL_RESULTS, build_change_document, format_change_lines
 from quaestor_actors.operations.views.folding import extract_cause
@@ -73,10 +80,10 @@ _MEMBER_FIELD_NAMES = tuple(each.name for each in fields(MemberView))
 
 APPLY_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
 
-_STORE_OUTAGE_EFFECTS = {
-    "connecting": "",
-    "fallback": "; balancing what runs here and the Worker agents of the configuration",
-    "degraded": "; balancers answer from the last known state",
+_STORE_OUTAGE_EFFECTS: dict[str, str] = {
+    StoreConnectionState.CONNECTING: "",
+    StoreConnectionState.FALLBACK: "; balancing what runs here and the Worker agents of the configuration",
+    StoreConnectionState.DEGRADED: "; balancers answer from the last known state",
 }
 """The consequence for clients while a registry does not follow its store, by the registry's state."""
 
@@ -133,7 +140,11 @@ class HostMember:
         """Why the member is in this state."""
         if self.host.is_current:
             return _describe_reason(self.member, () if self.host.tree is None else self.host.tree.agents)
-        silence = "does not answer" if self.host.state in {"joined", "here"} else f"is {format_state(self.host.state)}"
+        silence = (
+            "does not answer"
+            if self.host.state in {HostPresence.JOINED, HostPresence.HERE}
+            else f"is {format_state(self.host.state)}"
+        )
         return f"{self.host.name} {silence}; was {format_state(self.member.state)}"
 
 
@@ -242,7 +253,7 @@ def has_failed_recently(member: MemberView, now: float) -> bool:
     if member.job is not None:
         # Its failure counts until a run succeeds, which may be tomorrow.
         return member.failed_at is not None
-    is_back = member.state not in {"backing_off", "failed", "stopped"}
+    is_back = member.state not in {MemberState.BACKING_OFF, MemberState.FAILED, MemberState.STOPPED}
     return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_S
 
 
@@ -290,7 +301,7 @@ def choose_summary_state(member: MemberView) -> str:
 
 def _describe_reason(member: MemberView, agents: Iterable[AgentView]) -> str:
     # Only the reason of a member that waits needs its agent, and there may be thousands of members.
-    if member.state != "pending":
+    if member.state != MemberState.PENDING:
         reason = member.ejection or member.reason
         return f"{reason}; {member.beside}" if member.beside else reason
     return describe_state_reason(member, next((agent for agent in agents if agent.agent == member.agent), None))
@@ -453,7 +464,7 @@ def list_agent_warnings(agents: Iterable[AgentView]) -> list[str]:
     for agent in agents:
         if agent.waits_for:
             lines.append(f"agent {agent.agent} waits for {', '.join(agent.waits_for)}")
-        elif agent.phase in {"gave_up", "done", "stopping"}:
+        elif agent.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE, AgentPhase.STOPPING}:
             lines.append(f"agent {agent.agent}: {format_state(agent.phase)}: {agent.reason}")
         if agent.to_replace and not agent.affected:
             lines.append(f"agent {agent.agent}: still to be replaced: {', '.join(agent.to_replace)}")
@@ -465,7 +476,7 @@ def _list_actor_warnings(actors: Iterable[ActorView]) -> list[str]:
     return [
         f"actor {actor.name.removeprefix('actor/')}: {format_state(actor.state)}: {actor.reason}"
         for actor in actors
-        if actor.name.startswith("actor/") and actor.state not in {"running", "starting"}
+        if actor.name.startswith("actor/") and actor.state not in {ActorState.RUNNING, ActorState.STARTING}
     ]
 
 

@@ -12,6 +12,13 @@ from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.states import (
+    AgentPhase,
+    DisplayState,
+    HostPresence,
+    MemberState,
+    PlanVerb,
+)
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -94,9 +101,9 @@ class Blocker:
     """The cluster's next step for this member or host, for people."""
 
 
-UP_STATES = frozenset({"serving", "drained"})
-STOPPED_STATES = frozenset({"stopped", "failed"})
-_STOPPING_STATES = frozenset({"draining", "stopping"})
+UP_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
+STOPPED_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
+_STOPPING_STATES = frozenset({MemberState.DRAINING, MemberState.STOPPING})
 
 
 def build_goals(
@@ -140,7 +147,7 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
     for action in plan.actions:
         outcomes.update(_derive_wanted_states(action, spec, tree))
     # A member that was stopped by hand is not replaced. The root of an earlier version plans that all the same.
-    stopped = {member.member for member in tree.members if member.state == "stopped" and not member.completed}
+    stopped = {member.member for member in tree.members if member.state == MemberState.STOPPED and not member.completed}
     return tuple(
         goal
         for name, outcome in outcomes.items()
@@ -150,7 +157,11 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
 
 
 def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView) -> dict[str, WantedState]:
-    states_by_action = {"start": WantedState.REPLACED, "replace": WantedState.RESTARTED, "stop": WantedState.GONE}
+    states_by_action: dict[str, WantedState] = {
+        PlanVerb.START: WantedState.REPLACED,
+        PlanVerb.REPLACE: WantedState.RESTARTED,
+        PlanVerb.STOP: WantedState.GONE,
+    }
     outcome = states_by_action.get(action.verb)
     if outcome is None:
         return {}
@@ -175,10 +186,10 @@ def check_goals(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalSt
         if host.is_current and host.tree is not None:
             found += _check_tree(host.tree, on_this_host)
         else:
-            state = "" if host.state in {"joined", "here"} else f" is {format_state(host.state)}"
+            state = "" if host.state in {HostPresence.JOINED, HostPresence.HERE} else f" is {format_state(host.state)}"
             why = f"{host.name}{state}: {host.reason}"
             found += [
-                GoalState(goal=goal, progress=GoalProgress.OPEN, state="unknown", reason=why) for goal in on_this_host
+                GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=why) for goal in on_this_host
             ]
     return found
 
@@ -245,15 +256,15 @@ def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
     # A member that a settled change has lost was removed by it, or has moved to another host.
     is_removed = goal.has_verdict and goal.state_before is not None
     if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
-        return GoalState(goal=goal, progress=GoalProgress.REACHED, state="not there")
+        return GoalState(goal=goal, progress=GoalProgress.REACHED, state=DisplayState.NOT_THERE.value)
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
     # time limit, so it must not wait for a member that never comes back.
-    is_complete = agent is None or agent.phase == "running"
+    is_complete = agent is None or agent.phase == AgentPhase.RUNNING
     has_no_limit = goal.rolling_restarts_before is not None or goal.outcome is WantedState.RAN
     if has_no_limit and goal.state_before is not None and is_complete:
         gone = "it was here, and has moved to another host or is no longer configured"
         return GoalState(goal=goal, progress=GoalProgress.FAILED, state="gone", reason=gone)
-    return GoalState(goal=goal, progress=GoalProgress.OPEN, state="not there")
+    return GoalState(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
 
 
 def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
@@ -269,16 +280,16 @@ def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> 
         case WantedState.STOPPED:
             return GoalProgress.REACHED if member.state in STOPPED_STATES else GoalProgress.OPEN
         case WantedState.DRAINED:
-            is_out = member.drained is not None and member.state != "serving" and not member.awaits_idle
+            is_out = member.drained is not None and member.state != MemberState.SERVING and not member.awaits_idle
             return GoalProgress.REACHED if is_out else GoalProgress.OPEN
         case WantedState.SERVING:
-            is_reached = member.state == "serving" or (member.completed and has_changed)
+            is_reached = member.state == MemberState.SERVING or (member.completed and has_changed)
         case WantedState.RESTARTED:
             is_reached = (member.state in UP_STATES or member.completed) and has_new_process
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.
-            is_as_before = member.state == goal.state_before == "stopped"
+            is_as_before = member.state == goal.state_before == MemberState.STOPPED
             is_reached = not is_pending and (member.state in UP_STATES or member.completed or is_as_before)
         case _:
             assert_never(goal.outcome)
@@ -301,11 +312,11 @@ def _judge_after_verdict(goal: Goal, member: MemberView, agent: AgentView | None
     if member.job is not None or member.completed:
         return GoalProgress.REACHED
     match member.state:
-        case "stopped":
+        case MemberState.STOPPED:
             # Its restart type leaves it stopped after a crash. Otherwise an operator has stopped it.
             has_crashed = member.failed_at is not None and member.failed_at >= member.since
             return GoalProgress.FAILED if has_crashed else GoalProgress.REACHED
-        case "failed" | "backing_off":
+        case MemberState.FAILED | MemberState.BACKING_OFF:
             return GoalProgress.FAILED
         case _:
             # A member in a crash loop serves between its crashes.
@@ -332,7 +343,7 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: f
             found += _find_tree_blockers(host.tree, still_open, now, host.name)
         elif still_open:
             found.append(Blocker(name=f"host {host.name}", state=host.state, reason=host.reason))
-    return sorted(found, key=lambda one: one.state == "serving")
+    return sorted(found, key=lambda one: one.state == MemberState.SERVING)
 
 
 def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[Blocker]:
@@ -348,10 +359,16 @@ def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, h
         and member.member not in still_open
         and member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN}
     ]
-    ordered = sorted([*there, *others], key=lambda one: (one.state == "serving", one.member not in still_open))
+    ordered = sorted(
+        [*there, *others], key=lambda one: (one.state == MemberState.SERVING, one.member not in still_open)
+    )
     known = {member.member for member in members}
     missing = [
-        Blocker(name=qualify_with_host(name, host), state="not there", reason="its agent has not reported it yet")
+        Blocker(
+            name=qualify_with_host(name, host),
+            state=DisplayState.NOT_THERE.value,
+            reason=("its agent has not reported it yet"),
+        )
         for name in still_open
         if name not in known
     ]

@@ -10,7 +10,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.changes.history import ConfigurationOutcome
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    ConfigurationOutcome,
+    MemberState,
+)
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import THIS_HOST
 from quaestor_actors.operations.waiting.goals import (
@@ -204,7 +209,9 @@ def _check_members_without_goal(
     kept = (
         each.member
         for each in tree.members
-        if wanted.needs_all_members or each.member in touched or (each.state == "starting" and not each.failures)
+        if wanted.needs_all_members
+        or each.member in touched
+        or (each.state == MemberState.STARTING and not each.failures)
     )
     outcomes = dict.fromkeys((*kept, *tree.to_add), WantedState.REPLACED) | dict.fromkeys(
         tree.to_remove, WantedState.GONE
@@ -220,13 +227,13 @@ def _check_members_without_goal(
 
 def _is_committing(tree: TreeView) -> bool:
     """Return whether the host still removes or replaces an actor, such as the balancer or a supervisor."""
-    return any(each.state in {"starting", "stopping"} for each in tree.actors)
+    return any(each.state in {ActorState.STARTING, ActorState.STOPPING} for each in tree.actors)
 
 
 def _has_silent_agent(wanted: WantedConfiguration, tree: TreeView) -> bool:
     """Return whether a new agent has not reported its members yet."""
     reported = {each.agent for each in tree.members}
-    return any(each.phase == "waiting" and each.agent in wanted.new_agents - reported for each in tree.agents)
+    return any(each.phase == AgentPhase.WAITING and each.agent in wanted.new_agents - reported for each in tree.agents)
 
 
 def describe_timeout(outcome: ChangeOutcome, waited_s: float) -> str:

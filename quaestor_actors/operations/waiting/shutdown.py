@@ -14,6 +14,9 @@ from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records import process_locks, runtime_directory
 from quaestor_actors.adapters.records.process_locks import ProcessRole
+from quaestor_actors.core.states import (
+    ActorState,
+)
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.operations.queries.shutdown_request import request_shutdown
@@ -208,7 +211,7 @@ class ClusterShutdown:
 
 
 def _is_root_stopping(tree: TreeView) -> bool:
-    return any(each.parent is None and each.state == "stopping" for each in tree.actors)
+    return any(each.parent is None and each.state == ActorState.STOPPING for each in tree.actors)
 
 
 def _send_signal(process: WatchedProcess, number: signal.Signals) -> None:

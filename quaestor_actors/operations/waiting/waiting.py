@@ -14,6 +14,10 @@ from quaestor_actors.core.hosts.selector import (
     split_selector,
 )
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.states import (
+    AgentPhase,
+    DisplayState,
+)
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -116,7 +120,7 @@ def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str,
     return [
         Blocker(
             name=qualify_with_host(name, where or ""),
-            state="unknown",
+            state=DisplayState.UNKNOWN.value,
             reason=f"it is assigned to {places[name]}" if name in places else "it is assigned to no host yet",
         )
         for name in absent
@@ -141,11 +145,15 @@ def _find_tree_blockers(
     empty = agents.keys() - {member.agent for member in ordered}
     # An agent that runs without members has none on this host, unless a change is about to add them.
     coming = {MemberName.parse(name).agent for name in tree.to_add}
-    silent = {name for name in empty if agents[name].phase != "running" or agents[name].affected or name in coming}
+    silent = {
+        name for name in empty if agents[name].phase != AgentPhase.RUNNING or agents[name].affected or name in coming
+    }
     agent_of = {each: MemberName.parse(each).agent or each for each in chosen.unknown_selectors}
     early = {each: agents[name] for each, name in agent_of.items() if name in silent}
     blockers += [
-        Blocker(name=qualify_with_host(each, host), state="unknown", reason=_explain_absence(early[each]))
+        Blocker(
+            name=qualify_with_host(each, host), state=DisplayState.UNKNOWN.value, reason=_explain_absence(early[each])
+        )
         for each in early
     ]
     missing = {each for each in chosen.unknown_selectors if each not in early and each.removesuffix("/*") not in empty}

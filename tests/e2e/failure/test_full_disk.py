@@ -14,8 +14,8 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.history import HistoryStore
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord
-from quaestor_actors.core.changes.history import ConfigurationOutcome
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.transport.cookie import COOKIE_BYTES, load_cookie, load_or_create_cookie
 from quaestor_actors.util.atomic_file import write_atomically

@@ -7,9 +7,10 @@ from typing import Any
 
 from support.listings import NOW
 
-from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.operations.views.history import build_entry_listing, build_history_listing
 from quaestor_actors.operations.views.listing import OutputListing
 

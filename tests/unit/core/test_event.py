@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.agent.events import list_group_events
-from quaestor_actors.core.agent.state import AgentPhase, AgentState
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind, from_document, to_document
-from quaestor_actors.core.member.state import MemberState, SupervisedMember
+from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 EVENT = Event(
     at=1234.5, kind=EventKind.MEMBER, subject="W/1", before="serving", after="stopping", reason="by hand", pid=7

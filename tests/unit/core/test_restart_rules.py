@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.restart import Intensity, RestartType
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
     ActorDeadlinePassed,
-    ActorState,
     ChildCrashed,
     ChildEnded,
     ChildReady,

@@ -14,20 +14,12 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import (
-    AgentPhase,
-    DeadlinesDue,
-    Event,
-    MemberFactReported,
-    MembersReconfigured,
-    StartAll,
-)
+from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, MembersReconfigured, StartAll
 from quaestor_actors.core.member.state import (
     Effect,
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     ProcessExited,
     ProcessSpawned,
     SpawnFailed,
@@ -38,6 +30,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity, Strategy
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 NAMES = group.list_member_names("W", 3)
 WANTED = dict.fromkeys(NAMES, "f1")

@@ -22,9 +22,10 @@ from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.adapters.records.term_file import SavedTerm, TermFile
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.hosts.grants import LeaseTerm
-from quaestor_actors.core.member.state import MemberState, SupervisedMember
+from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import Slot
+from quaestor_actors.core.states import MemberState
 
 WAIT_S = 60.0
 SLEEP = (sys.executable, "-c", "import time; time.sleep(600)")

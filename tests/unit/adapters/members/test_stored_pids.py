@@ -24,8 +24,9 @@ from quaestor_actors.adapters.members.floating_processes import FloatingProcesse
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import MemberState, SupervisedMember
+from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.peers.etcd_process import find_running_etcd
 from quaestor_actors.peers.own_etcd import OwnEtcd
 

@@ -40,12 +40,12 @@ from quaestor_actors.adapters.records.history import HistoryStore
 from quaestor_actors.adapters.records.job_file import JobFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.changes.history import ConfigurationOutcome
 from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import ConfigError, SpawnError
 from quaestor_actors.operations.queries import disks
 from quaestor_actors.util import bounded

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.records.history import MAX_ENTRIES, HistoryStore
-from quaestor_actors.core.changes.history import ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import HistoryEntry
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.states import ConfigurationOutcome
 
 FILE = "/srv/shop/quaestor.cluster.config.yml"
 

@@ -16,9 +16,10 @@ from hypothesis import strategies as st
 
 from quaestor_actors.adapters.records.state_file import MAX_OUTDATED_LINES, StateFile
 from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import AgentPhase, AgentState
-from quaestor_actors.core.member.state import Health, MemberState, SupervisedMember
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member.state import Health, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 TIMES = st.floats(allow_nan=False, allow_infinity=False)
 MEMBERS = st.builds(

@@ -11,7 +11,7 @@ from testbed.command_line import Answer, quaestor
 
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-from quaestor_actors.core.changes.history import ConfigurationOutcome
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.operations.queries.configuration import read_cluster
 
 TEXT = "clusterConfig: {name: demo}\nagents: [{agentType: Worker, executablePath: /bin/sleep, processCount: %d}]\n"

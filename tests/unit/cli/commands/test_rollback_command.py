@@ -11,7 +11,7 @@ from testbed.command_line import quaestor
 
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE
-from quaestor_actors.core.changes.history import ConfigurationOutcome
+from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.operations.queries.configuration import read_cluster
 
 TEXT = """

@@ -9,8 +9,9 @@ import pytest
 
 from quaestor_actors.core.agent.adoption import AdoptionPlan, FoundProcess, plan_adoption
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import MemberRules, MemberState, SupervisedMember
+from quaestor_actors.core.member.state import MemberRules, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 
 NOTED = ProcessId(pid=10, start_ticks=1)
 OTHER = ProcessId(pid=11, start_ticks=2)

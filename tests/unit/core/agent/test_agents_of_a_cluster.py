@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import AgentPhase, StartAll
-from quaestor_actors.core.member.state import MemberRules, MemberState, SupervisedMember
+from quaestor_actors.core.agent.state import StartAll
+from quaestor_actors.core.member.state import MemberRules, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.cluster_agents import (
     AgentReport,

@@ -9,15 +9,9 @@ from support.profiles import examples
 from unit.core.agent.test_group_model import NAMES, GroupMachine
 
 from quaestor_actors.core.agent.state import MemberFactReported
-from quaestor_actors.core.member.state import (
-    LIVE_STATES,
-    Health,
-    MemberRules,
-    MemberState,
-    ProcessExited,
-    to_successor_id,
-)
+from quaestor_actors.core.member.state import LIVE_STATES, Health, MemberRules, ProcessExited, to_successor_id
 from quaestor_actors.core.restart import Backoff
+from quaestor_actors.core.states import MemberState
 
 STEPS = 40
 WALKS = 10

@@ -22,9 +22,10 @@ from quaestor_actors.core.agent.failing_calls import (
 )
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.member.state import MemberState, SupervisedMember
+from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.offer_question import CountedCalls
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 
 OLD = WatchedLocation(("Web", "old:1"), LocationVersion.OLD, "Web/2", 1)
 NEW = WatchedLocation(("Web", "new:1"), LocationVersion.NEW, "Web/1", 2)

@@ -9,8 +9,9 @@ from support.agent_story import RULES, Story, by_name
 
 from quaestor_actors.core.agent.events import list_group_events
 from quaestor_actors.core.agent.state import Event, MembersReconfigured, ReplaceAll, RestartMember, RestartRolling
-from quaestor_actors.core.member.state import MemberState, StartRequested, StopRequested
+from quaestor_actors.core.member.state import StartRequested, StopRequested
 from quaestor_actors.core.restart import RestartType
+from quaestor_actors.core.states import MemberState
 
 CALM = replace(RULES, backoff=replace(RULES.backoff, stable_s=30.0))
 

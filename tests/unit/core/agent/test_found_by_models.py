@@ -8,12 +8,11 @@ import pytest
 
 from quaestor_actors.core.agent import adoption, group
 from quaestor_actors.core.agent.adoption import FoundProcess
-from quaestor_actors.core.agent.state import AgentPhase, AgentState, MemberFactReported, StartAll
+from quaestor_actors.core.agent.state import AgentState, MemberFactReported, StartAll
 from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     ProcessExited,
     ProcessSpawned,
     SpawnProcess,
@@ -21,9 +20,9 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity, Strategy
+from quaestor_actors.core.states import ActorState, AgentPhase, MemberState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
-    ActorState,
     ChildCrashed,
     ChildEnded,
     ChildReady,

@@ -10,7 +10,6 @@ from support.agent_story import AgentStory, by_name
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
-    AgentPhase,
     DeadlinesDue,
     Event,
     GateOpened,
@@ -29,7 +28,6 @@ from quaestor_actors.core.member.state import (
     Health,
     KillProcess,
     MemberRules,
-    MemberState,
     ProcessExited,
     RegisterMember,
     RulesChanged,
@@ -42,6 +40,7 @@ from quaestor_actors.core.member.state import (
     WatchIdle,
 )
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 RULES = MemberRules(startup_retries=3, shutdown_deadline_s=10, backoff=Backoff(initial_s=0.5, jitter=0.0))
 FRAGILE = replace(RULES, intensity=Intensity(limit=0, period_s=60))

@@ -15,7 +15,6 @@ from support.profiles import examples
 from quaestor_actors.core.agent import adoption, group, rolling
 from quaestor_actors.core.agent.adoption import FoundProcess
 from quaestor_actors.core.agent.state import (
-    AgentPhase,
     AgentState,
     DeadlinesDue,
     Event,
@@ -38,7 +37,6 @@ from quaestor_actors.core.member.state import (
     HealthReported,
     KillProcess,
     MemberRules,
-    MemberState,
     MemoryMeasured,
     ProcessExited,
     ProcessSpawned,
@@ -58,6 +56,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 NAMES = group.list_member_names("W", 4)
 names = st.sampled_from(NAMES)

@@ -28,7 +28,6 @@ from quaestor_actors.core.member.state import (
     ForeignProcessFound,
     Health,
     KillProcess,
-    MemberState,
     MemoryMeasured,
     ReplaceRequested,
     SpawnFailed,
@@ -39,6 +38,7 @@ from quaestor_actors.core.member.state import (
     WatchIdle,
 )
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 
 # Draining
 

@@ -10,8 +10,9 @@ from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Sto
 from quaestor_actors.core.agent.events import list_group_events
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import MembersReconfigured, RestartRolling, StopAll
-from quaestor_actors.core.member.state import DrainRequested, Health, MemberState, SpawnFailed, StopRequested
+from quaestor_actors.core.member.state import DrainRequested, Health, SpawnFailed, StopRequested
 from quaestor_actors.core.restart import Intensity, RestartType
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.tree import cluster_agents as cluster
 
 FRAGILE = replace(RULES, intensity=Intensity(limit=0, period_s=60))

@@ -8,14 +8,13 @@ from typing import Self
 import pytest
 from support.agent_story import AgentStory
 
-from quaestor_actors.core.agent.state import AgentPhase, MemberFactReported
+from quaestor_actors.core.agent.state import MemberFactReported
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     Fact,
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     ProcessExited,
     SpawnFailed,
     SpawnProcess,
@@ -25,6 +24,7 @@ from quaestor_actors.core.member.state import (
     TerminateProcess,
 )
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy, derive_random_for_name
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 RULES = MemberRules(
     shutdown_deadline_s=45.0,

@@ -13,7 +13,6 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     PortHeld,
     ProcessExited,
     ProcessSpawned,
@@ -26,6 +25,7 @@ from quaestor_actors.core.member.state import (
     to_successor_id,
 )
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 
 SURGE = replace(RULES, max_surge=1, settle_s=5.0)
 ONE_BY_ONE = replace(RULES, max_surge=0, settle_s=5.0)

@@ -9,9 +9,9 @@ from quaestor_actors.core.hosts.membership import (
     REFUSAL_CAPABILITY,
     ROOT_CAPABILITY,
     HostMembership,
-    HostPresence,
     KnownHost,
 )
+from quaestor_actors.core.states import HostPresence
 
 A2 = "10.0.0.2:7071"
 SAYS = {HOST_CAPABILITY: "a2", ROOT_CAPABILITY: "root of a2"}

@@ -15,12 +15,12 @@ from quaestor_actors.core.member.state import (
     ForeignProcessFound,
     Health,
     KillProcess,
-    MemberState,
     RegisterMember,
     StopProbe,
     StopRequested,
     TerminateProcess,
 )
+from quaestor_actors.core.states import MemberState
 
 BUSY_S = 100.0
 KNOWING = replace(RULES, can_detect_busy=True, max_busy_s=BUSY_S, probe_interval_s=30.0)

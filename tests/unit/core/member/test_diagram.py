@@ -15,7 +15,6 @@ import pytest
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
-    AgentPhase,
     AgentState,
     DeadlinesDue,
     Event,
@@ -38,7 +37,6 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     MemoryMeasured,
     ProcessExited,
     ProcessSpawned,
@@ -53,6 +51,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Intensity, RestartType
+from quaestor_actors.core.states import AgentPhase, MemberState
 
 PAGE = Path(__file__).parents[4] / "docs" / "lifecycle.md"
 ARROW = re.compile(r"^\s+(\w+|\[\*\]) --> (\w+): (\S.*)$", re.MULTILINE)

@@ -19,7 +19,6 @@ from quaestor_actors.core.member.state import (
     DrainRequested,
     ForeignProcessFound,
     Health,
-    MemberState,
     RegisterMember,
     StartProbe,
     StartRequested,
@@ -30,6 +29,7 @@ from quaestor_actors.core.member.state import (
     WatchIdle,
 )
 from quaestor_actors.core.spec import Condition
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.tree import cluster_agents as cluster
 
 BY_HAND = DrainRequested(reason="drained by hand")

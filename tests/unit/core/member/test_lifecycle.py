@@ -20,7 +20,6 @@ from quaestor_actors.core.member.state import (
     HealthReported,
     KillProcess,
     MemberRules,
-    MemberState,
     ProcessExited,
     ProcessSpawned,
     RegisterMember,
@@ -38,6 +37,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff
+from quaestor_actors.core.states import MemberState
 
 RULES = MemberRules(
     startup_deadline_s=8.0,

@@ -19,7 +19,6 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
-    MemberState,
     ProcessExited,
     ProcessSpawned,
     RegisterMember,
@@ -32,6 +31,7 @@ from quaestor_actors.core.member.state import (
     SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.states import MemberState
 
 RULES = MemberRules(shutdown_deadline_s=10, startup_retries=4, drain_s=3, failure_threshold=2)
 AT_REST = {MemberState.PENDING, MemberState.STOPPED, MemberState.FAILED}

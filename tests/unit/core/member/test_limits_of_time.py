@@ -6,16 +6,10 @@ from types import MappingProxyType
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import AgentState, DeadlinesDue, MemberFactReported
-from quaestor_actors.core.member.state import (
-    Health,
-    HealthReported,
-    MemberRules,
-    MemberState,
-    ProcessExited,
-    SupervisedMember,
-)
+from quaestor_actors.core.member.state import Health, HealthReported, MemberRules, ProcessExited, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity
+from quaestor_actors.core.states import MemberState
 
 RULES = MemberRules(backoff=Backoff(initial_s=0.5, jitter=0.0, stable_s=30.0))
 

@@ -10,7 +10,8 @@ from unit.core.simulated_store import NEVER_S
 
 from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S, REFUSED_RETRY_S
 from quaestor_actors.core.registry.registrar import MIN_REWRITE_INTERVAL_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules, StoreConnectionState
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import (
     GrantLease,

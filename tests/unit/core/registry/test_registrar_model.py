@@ -18,7 +18,8 @@ from quaestor_actors.core.follower import REFUSED_RETRY_S
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 from quaestor_actors.core.registry.registrar import classify_store_state
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules, StoreConnectionState
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 
 TTL_S = RegistrarRules().ttl_s

@@ -9,12 +9,8 @@ from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.registry.location_key import build_location_key
 from quaestor_actors.core.registry.registrar import MIN_OUTAGE_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import (
-    NotifyFollowers,
-    OwnRegistrationsComplete,
-    RegistrarRules,
-    StoreConnectionState,
-)
+from quaestor_actors.core.registry.registrar_state import NotifyFollowers, OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.states import StoreConnectionState
 
 RULES = RegistrarRules()
 

@@ -9,13 +9,13 @@ from support.profiles import examples
 from unit.core.tree.child_story import ChildStory
 
 from quaestor_actors.core.restart import Intensity
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
     ANSWER_DEADLINE_S,
     CARRIER_ENDED_REASON,
     PING_INTERVAL_S,
     ActorDeadlinePassed,
-    ActorState,
     ChildAnswered,
     ChildCrashed,
     ChildEnded,

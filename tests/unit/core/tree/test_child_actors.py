@@ -9,10 +9,10 @@ from support.profiles import examples
 from unit.core.tree.child_story import ChildStory
 
 from quaestor_actors.core.restart import Intensity
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
     ActorDeadlinePassed,
-    ActorState,
     ChildCrashed,
     ChildEnded,
     ChildReady,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
-    ActorState,
     ChildEnded,
     ChildReady,
     ChildrenReconfigured,

@@ -10,10 +10,10 @@ from types import MappingProxyType
 import pytest
 from unit.core.tree.child_story import ChildStory
 
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors, hang_detection
 from quaestor_actors.core.tree.child_actors import (
     ActorDeadlinePassed,
-    ActorState,
     ChildEnded,
     ChildReady,
     ChildrenReconfigured,

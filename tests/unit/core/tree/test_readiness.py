@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.spec import (
     LOAD_BALANCER,
     AgentSpec,
@@ -16,6 +15,7 @@ from quaestor_actors.core.spec import (
     ShutdownAction,
     StopSpec,
 )
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.core.tree.readiness import (
     STATUS_PERIOD_S,

@@ -8,16 +8,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.core.agent.state import AgentPhase
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.core.hosts import finding, membership
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
-from quaestor_actors.core.hosts.membership import HostMembership, HostPresence
+from quaestor_actors.core.hosts.membership import HostMembership
 from quaestor_actors.core.restart import Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpec
+from quaestor_actors.core.states import ActorState, AgentPhase, HostPresence
 from quaestor_actors.core.tree import cluster_agents
-from quaestor_actors.core.tree.child_actors import ActorState, ChildActor, ChildSpec
+from quaestor_actors.core.tree.child_actors import ChildActor, ChildSpec
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, RestartAgent, StopWholeCluster
 from quaestor_actors.core.tree.user_actor_hosts import (
     list_missing_capabilities,

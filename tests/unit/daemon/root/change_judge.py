@@ -9,7 +9,8 @@ from unit.daemon.root.drawn_configurations import JOB, SERVERS, STEPS, Agent, Dr
 from unit.daemon.root.simple_cluster import AGENTS_FILE, MACHINE, OFFER_S, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.core.changes.history import ConfigurationHistory, ConfigurationOutcome, HistoryEntry
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
+from quaestor_actors.core.states import ConfigurationOutcome
 
 OPEN = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY, ConfigurationOutcome.PAUSED})
 """The results with which members may have either configuration."""

@@ -15,6 +15,7 @@ from testbed.cluster import ROOT
 from unit.cli.history_listings import history_listings
 from unit.cli.peers_listings import peers_listings
 
+from quaestor_actors.core.states import ActorState, AgentPhase, MemberState
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
 
 GOLDEN = Path(__file__).with_name("golden")
@@ -124,10 +125,6 @@ def test__every_schema__belongs_to_a_list() -> None:
 
 
 def test__schema__has_all_states() -> None:
-    from quaestor_actors.core.agent.state import AgentPhase  # noqa: PLC0415 - likewise
-    from quaestor_actors.core.member.state import MemberState  # noqa: PLC0415 - likewise
-    from quaestor_actors.core.tree.child_actors import ActorState  # noqa: PLC0415 - nothing else here needs it
-
     properties = schema_of("status")["properties"]
     for kind, field, words in (
         ("members", "state", MemberState),

@@ -8,7 +8,7 @@ import pytest
 from support.listings import LOADS, MEASURED, NOW, ON_HOSTS, TROUBLED, load_view, member
 
 from quaestor_actors.adapters.members.session_usage import SessionUsage
-from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.top import MachineLoad, SortBy, TopMeasurements, build_top_listing
