@@ -210,7 +210,9 @@ def measure(agents: Sequence[int], rest_s: float, folder: Path) -> int:
 
 def main() -> int:
     """Read the command line, and measure."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0], epilog="example: make api")
+    parser = argparse.ArgumentParser(
+        description=(__doc__ or "").partition("\n")[0], epilog="example: make bench NAME=api"
+    )
     parser.add_argument("--agents", type=int, nargs="*", default=[1, MEMBERS], help="default: %(default)s")
     parser.add_argument("--quick", action="store_true", help="with shorter rests, for a first look")
     chosen = parser.parse_args()

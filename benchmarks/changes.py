@@ -96,7 +96,7 @@ HEAD = (
     *("change", "quaestor", "hosts", "members", "ports", "lost calls", "lost, tried once", "longest pause, s"),
     *("whole again, s", "serving", "kept", "exit"),
 )
-EXAMPLE = "example: make changes"
+EXAMPLE = "example: make bench NAME=changes"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

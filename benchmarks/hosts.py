@@ -31,7 +31,7 @@ MEMBER = "Witness/1"
 UNDER_LOSS_S = 15.0
 _PATIENCE_S = 60.0
 _HEAD = ("event", "known, s", "served, s")
-EXAMPLE = "example: make hosts"
+EXAMPLE = "example: make bench NAME=hosts"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -31,7 +31,7 @@ MEASURES: dict[str, Callable[[Machines], None]] = {
 }
 THOROUGH = Rounds(joins=5, losses=10, calls=1000)
 QUICK = Rounds(joins=1, losses=2, calls=100)
-EXAMPLE = "example: make machines"
+EXAMPLE = "example: make bench NAME=machines"
 
 
 def _whole(names: tuple[str, ...], rounds: Rounds, directory: Path) -> int:

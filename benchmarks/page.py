@@ -134,7 +134,9 @@ def measure(rest_s: float, folder: Path) -> int:
 
 def main() -> int:
     """Read the command line, and measure."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0], epilog="example: make page")
+    parser = argparse.ArgumentParser(
+        description=(__doc__ or "").partition("\n")[0], epilog="example: make bench NAME=page"
+    )
     parser.add_argument("--quick", action="store_true", help="with shorter rests, for a first look")
     chosen = parser.parse_args()
     return run(lambda folder: measure(10.0 if chosen.quick else 60.0, folder))
