@@ -7,6 +7,7 @@ import dataclasses
 import pickle
 import pickletools
 import pkgutil
+import re
 import types
 import typing
 from collections.abc import Iterator
@@ -43,7 +44,7 @@ from quaestor_actors.transport.sealing import RejectedFrameError
 from quaestor_actors.transport.transport import _unpickle_message
 
 GOLDEN = Path(__file__).parent / "golden"
-RECORDED = GOLDEN / "crossing-1.txt"
+RECORDED = GOLDEN / "wire-messages-1.txt"
 """Messages as hosts of version 1 send them, each with the values of `example`. They must never change."""
 
 BETWEEN_HOSTS = (
@@ -79,15 +80,8 @@ BETWEEN_HOSTS = (
 
 NAMES = {
     **vars(view),
-    "Command": MemberCommand,
-    "OutputPosition": OutputPosition,
-    "Event": Event,
-    "Plan": ChangePlan,
-    "Run": JobRun,
-    "Unscalable": Unscalable,
-    "ActorStanding": ActorAvailability,
-    "Trouble": ActorProblem,
-    "ActorAddress": ActorAddress,
+    **{each.__name__: each for each in (MemberCommand, OutputPosition, Event, ChangePlan, JobRun, Unscalable)},
+    **{each.__name__: each for each in (ActorAvailability, ActorProblem, ActorAddress)},
 }
 """Names in annotations that only type checkers import."""
 
@@ -200,14 +194,16 @@ def test__classes_between_hosts__all_travel_by_name() -> None:
 
 def test__classes_between_hosts__have_changed_only_by_the_rules() -> None:
     """If it fails for a new field, give it a default and rewrite the list; else see docs/design.md."""
+    wire_names = {kind.__name__: name for kind, name in WIRE_NAMES.items()}
     lines = [f"protocol {wire_message.OLDEST_PROTOCOL_VERSION} to {wire_message.NEWEST_PROTOCOL_VERSION}"]
     for kind in sorted(MESSAGES, key=WIRE_NAMES.__getitem__):
         lines.append(WIRE_NAMES[kind])
         for field in dataclasses.fields(kind):
             needed = "" if (kind, field.name) in DEFAULTS else ", needed"
-            lines.append(f"    {field.name}: {field.type}{needed}")
+            hint = re.sub(r"\w+", lambda word: wire_names.get(word[0], word[0]), str(field.type))
+            lines.append(f"    {field.name}: {hint}{needed}")
     lines += [f"{WIRE_NAMES[kind]}: {', '.join(travelling(kind))}" for kind in (MemberCommand, EventKind, ActorProblem)]
-    expect_golden(GOLDEN / "crossing.txt", "\n".join(lines))
+    expect_golden(GOLDEN / "wire-messages.txt", "\n".join(lines))
 
 
 @pytest.mark.parametrize("line", RECORDED.read_text().splitlines(), ids=lambda line: line.split()[0])
