@@ -133,7 +133,7 @@ def _percent(pid: int, seconds: float, act: Callable[[], Any] | None = None) -> 
 
 def _crash_some(cluster: Cluster, client: Client) -> list[float]:
     """Kill members one after the other, and return how many ms later the client heard of each."""
-    members = [each for each in cluster.fetch_status()["members"] if each["state"] == "serving"][:CRASHES]
+    members = [each for each in cluster.status()["members"] if each["state"] == "serving"][:CRASHES]
     delays_ms = []
     for member in members:
         began = time.monotonic()
@@ -176,7 +176,7 @@ def _measured(cluster: Cluster, api: ApiClient, what: str, rest_s: float) -> Ite
 
 def _tree(cluster: Cluster) -> float:
     """Return the memory of all processes of a cluster but its members, in MB."""
-    members = {each["pid"] for each in cluster.fetch_status()["members"]}
+    members = {each["pid"] for each in cluster.status()["members"]}
     return processes.proportional_bytes({each.pid for each in cluster.processes()} - members) / _MB
 
 
@@ -185,7 +185,7 @@ def _without(folder: Path) -> Iterator[Figure]:
     with _running(folder / "with", 1) as (cluster, _):
         its_mb = _tree(cluster)
     with _running(folder / "without", 1, has_api=False) as (cluster, _):
-        assert all(each["name"] != "api" for each in cluster.fetch_status()["actors"])  # noqa: S101 - what is measured
+        assert all(each["name"] != "api" for each in cluster.status()["actors"])  # noqa: S101 - what is measured
         yield Figure(text="all actors of a cluster without an API, PSS, MB", value=(others_mb := _tree(cluster)))
     yield Figure(text="an API adds to that, MB", value=its_mb - others_mb, goal=45)
 

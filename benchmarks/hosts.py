@@ -73,7 +73,7 @@ class Trial:
             for name in by
         )
 
-    def previously_serving(self, on: Iterable[str]) -> float:
+    def served(self, on: Iterable[str]) -> float:
         """Wait until the member executes on one of these, begun since; return after how long it did."""
         places = tuple(on)
 
@@ -146,7 +146,7 @@ def two_cut_off(trial: Trial) -> Measured:
     trial.happens()
     trial.hosts.networks.isolate(*gone)
     known = max(trial.known([trial.others[1]], name, "lost") for name in gone)
-    return Measured(known_s=known, served_s=trial.previously_serving([trial.others[1]]))
+    return Measured(known_s=known, served_s=trial.served([trial.others[1]]))
 
 
 def one_way(trial: Trial) -> Measured:
@@ -161,7 +161,7 @@ def one_way_from_store(trial: Trial) -> Measured:
     trial.happens()
     trial.hosts.networks.cut([(HERE, trial.host)])
     known = trial.heard(trial.host, lambda each: each.after == "out of touch")
-    return Measured(known_s=known, served_s=trial.previously_serving(trial.others))
+    return Measured(known_s=known, served_s=trial.served(trial.others))
 
 
 def leader(trial: Trial) -> Measured:
@@ -188,7 +188,7 @@ def coordinator(trial: Trial) -> Measured:
     trial.happens()
     trial.hosts.kill(lost)
     known = trial.coordinated(trial.others)
-    return Measured(known_s=known, served_s=trial.previously_serving(trial.others) if moves else None)
+    return Measured(known_s=known, served_s=trial.served(trial.others) if moves else None)
 
 
 def heal(trial: Trial) -> Measured:
@@ -234,9 +234,7 @@ def power_lost_under_loss(trial: Trial) -> Measured:
 
 
 def _lost(trial: Trial) -> Measured:
-    return Measured(
-        known_s=trial.known(trial.others, trial.host, "lost"), served_s=trial.previously_serving(trial.others)
-    )
+    return Measured(known_s=trial.known(trial.others, trial.host, "lost"), served_s=trial.served(trial.others))
 
 
 def _see(trial: Trial, by: Iterable[str], about: str, state: str) -> bool:

@@ -85,7 +85,7 @@ def _elsewhere(shop: Shop) -> Iterator[None]:
 
 
 def _measured(browser: Browser, shop: Shop, what: str, rest_s: float) -> Iterator[Figure]:
-    first, actors = shop.hosts[0], shop.hosts[0].fetch_status()["actors"]
+    first, actors = shop.hosts[0], shop.hosts[0].status()["actors"]
     involved = [each["pid"] for each in actors if each["name"] in {"api", "root", "hosts"}]
     groups = {"server": [first.actor_pid("api")], "actors": involved}
     time.sleep(_SETTLE_S)

@@ -96,7 +96,7 @@ def _importing(directory: Path) -> Iterator[Figure]:
 
 
 def _scraping(cluster: Cluster, port: int) -> Iterator[Figure]:
-    actors = [each["pid"] for each in cluster.fetch_status()["actors"] if each["pid"]]
+    actors = [each["pid"] for each in cluster.status()["actors"] if each["pid"]]
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
     def scrape() -> None:
@@ -117,7 +117,7 @@ def _scraping(cluster: Cluster, port: int) -> Iterator[Figure]:
 def _memory(cluster: Cluster) -> Iterator[Figure]:
     # The launcher forks the process `commands` for the first command that it runs.
     cluster.run_process("status")
-    for process in psutil.Process(cluster.fetch_status()["launcher_pid"]).children(recursive=True):
+    for process in psutil.Process(cluster.status()["launcher_pid"]).children(recursive=True):
         title = " ".join(process.cmdline()).strip()
         if title.startswith("quaestor: "):
             yield process.memory_full_info().uss / _MB, f"MB  private memory of {title.rpartition(': ')[2]}"

@@ -64,7 +64,7 @@ class Cluster:
         }
 
     @property
-    def launcher_output_path(self) -> str:
+    def output(self) -> str:
         """The output of the launcher so far."""
         return (self.directory / "launcher.out").read_text()
 
@@ -162,12 +162,12 @@ agents:
         launcher = self.launcher
 
         def is_there() -> bool:
-            assert launcher.poll() is None, f"the launcher ended: {self.launcher_output_path}"
-            return text in self.launcher_output_path
+            assert launcher.poll() is None, f"the launcher ended: {self.output}"
+            return text in self.output
 
         wait_until(is_there, timeout_s=START_TIMEOUT_S, what=f"{text!r} in the launcher's output")
 
-    def fetch_status(self) -> dict[str, Any]:
+    def status(self) -> dict[str, Any]:
         """Return the document of `quaestor status -o json`."""
         answer = self.run("status", "-o", "json", "--cluster", self.name)
         assert answer.returncode == 0, answer.stderr
@@ -181,7 +181,7 @@ agents:
 
     def member(self, name: str) -> dict[str, Any]:
         """Return one member of the status."""
-        return next(member for member in self.fetch_status()["members"] if member["member"] == name)
+        return next(member for member in self.status()["members"] if member["member"] == name)
 
     def actor_pid(self, name: str) -> int:
         """Return the pid of one actor, as soon as it has one."""
@@ -196,19 +196,19 @@ agents:
         """Wait until a member is in a state, and return it."""
 
         def found() -> dict[str, Any] | None:
-            members: list[dict[str, Any]] = self.fetch_status()["members"]
+            members: list[dict[str, Any]] = self.status()["members"]
             return next((one for one in members if one["member"] == name and one["state"] == state), None)
 
         return wait_until(found, timeout_s=START_TIMEOUT_S, what=f"{name} to be {state}") or {}
 
-    def wait_for_exit(self) -> int:
+    def wait_for_end(self) -> int:
         """Wait until the launcher ends by itself, and return its exit code."""
         assert self.launcher is not None
         return self.launcher.wait(STOP_TIMEOUT_S)
 
     def told(self, name: str) -> list[str]:
         """Return the launcher's lines about a member or agent, without the times."""
-        lines = (line.partition(" ")[2] for line in self.launcher_output_path.splitlines())
+        lines = (line.partition(" ")[2] for line in self.output.splitlines())
         return [line.removeprefix(name).strip() for line in lines if line.split()[:1] == [name]]
 
     def actor_is_replaced(self, name: str, former: int) -> bool:

@@ -123,11 +123,11 @@ class Groups:
 
     def start(self, group: str, identifier: str, **arguments: Any) -> MemberProcess:
         """Start a member, and wait until it has joined."""
-        member = self.submit_request(group, identifier, **arguments)
+        member = self.begin(group, identifier, **arguments)
         member.expect(joined=...)
         return member
 
-    def submit_request(self, group: str, identifier: str, **arguments: Any) -> MemberProcess:
+    def begin(self, group: str, identifier: str, **arguments: Any) -> MemberProcess:
         """Start a member, and do not wait for it."""
         member = MemberProcess(self.folder, group, identifier, inside=self._inside, **arguments)
         self.members.append(member)

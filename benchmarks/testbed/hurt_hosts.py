@@ -89,9 +89,9 @@ class HurtHost(HostCluster):
         """Wait until the launcher has reported its start."""
         if not self.is_settled:
             wait_until(
-                lambda: "members serve" in self.launcher_output_path,
+                lambda: "members serve" in self.output,
                 PATIENCE_S,
-                f"{self.host} to start: {self.launcher_output_path}",
+                f"{self.host} to start: {self.output}",
             )
             self.is_settled = True
 
@@ -111,7 +111,7 @@ class HurtHost(HostCluster):
     def leave(self) -> None:
         """Stop the host in order, even if it cannot reach the others."""
         self.settle()
-        assert self.stop(timeout_s=PATIENCE_S) == 0, self.launcher_output_path
+        assert self.stop(timeout_s=PATIENCE_S) == 0, self.output
         self.launcher = None
 
     def events(self) -> list[Event]:

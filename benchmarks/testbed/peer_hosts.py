@@ -63,7 +63,7 @@ class PeerHost:
             arguments: of `Cluster`. The cookie is that of this machine.
         """
         arguments = {"cookie_file": str(self.cookie), "timeout_s": PATIENCE_S, **arguments}
-        return self.groups.submit_request(group, identifier or f"host{self.number + 1}", **arguments)
+        return self.groups.begin(group, identifier or f"host{self.number + 1}", **arguments)
 
     def pids(self) -> list[int]:
         """Return all its processes."""

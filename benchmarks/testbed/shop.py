@@ -90,7 +90,7 @@ class Shop:
     def member(self, name: str) -> dict:
         """Return a member as `quaestor status` shows it."""
         member, _, host = name.partition("@")
-        members = self.hosts[0].fetch_status()["members"]
+        members = self.hosts[0].status()["members"]
         return next(each for each in members if (each["member"], each.get("cluster_host", "")) == (member, host))
 
     def kill(self, name: str) -> None:

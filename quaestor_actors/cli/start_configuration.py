@@ -90,7 +90,7 @@ class LaunchCommand:
     ) -> ConfigurationReading | ConfigError:
         return _await_reading(
             ConfigurationReader(
-                partial(self.read_configuration, is_tolerant=is_tolerant, former=previous), self.directory
+                partial(self.read_configuration, is_tolerant=is_tolerant, previous=previous), self.directory
             )
         )
 

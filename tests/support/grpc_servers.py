@@ -96,7 +96,7 @@ class TinyServer:
         # holds the servicer's lock and waits for the serving thread, which waits for the lock to remove the
         # watcher.
         self.health = health.HealthServicer(experimental_non_blocking=False)
-        self.update_term("Worker", SERVING)
+        self.set("Worker", SERVING)
         # In the blocking mode, each `Watch` occupies a thread.
         self._server = grpc.server(ThreadPoolExecutor(max_workers=16), options=options)
         if has_health:
@@ -111,7 +111,7 @@ class TinyServer:
             self.port = self._server.add_secure_port(address, credentials)
         self._server.start()
 
-    def update_term(self, service_name: str, status: int) -> None:
+    def set(self, service_name: str, status: int) -> None:
         """Change the health status of a service."""
         self.health.set(service_name, status)
 

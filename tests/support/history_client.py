@@ -112,7 +112,7 @@ class Client:
 
         self.state.change(key, changed, default=default)
 
-    def poll_logs(self) -> None:
+    def look(self) -> None:
         """Read everything from memory, again and again."""
         while True:
             self.records.add(looks=boot_time(), memory=self.state.copy())
@@ -129,7 +129,7 @@ class Client:
                 self.state.write(f"{END} {self.cluster.identifier}", self._life)
                 return
 
-    def follow_output(self, since: int) -> None:
+    def follow(self, since: int) -> None:
         """Write down each change of a single key."""
         for change in self.state.changes(since):
             if change.key not in PAIR:
@@ -152,11 +152,11 @@ def main() -> None:
     ]
     for thread in (
         *workers,
-        threading.Thread(target=client.poll_logs, daemon=True),
+        threading.Thread(target=client.look, daemon=True),
         threading.Thread(target=client.finish, args=[workers], daemon=True),
     ):
         thread.start()
-    client.follow_output(since)
+    client.follow(since)
 
 
 def joined(identifier: str, records: Records, options: dict[str, Any]) -> tuple[Cluster, State]:

@@ -106,7 +106,7 @@ class SimpleSystem:
         }
         return {each.identity.name: each for each in found} | carried
 
-    def parse_address(self, name: str) -> Any:
+    def address_of(self, name: str) -> Any:
         """Return the address of a live actor."""
         for address in self._actors:
             match self._instance(address):
@@ -118,7 +118,7 @@ class SimpleSystem:
 
     def process_of_actor(self, name: str) -> FakeProcess:
         """Return the process in which an actor runs."""
-        address = self.parse_address(name)
+        address = self.address_of(name)
         address = address.process if isinstance(address, CarriedAddress) else address
         return self._actors[address.actorAddressString]
 

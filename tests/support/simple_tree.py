@@ -98,7 +98,7 @@ class SimpleTree(SimpleSystem):
     @property
     def states(self) -> dict[str, str]:
         """The state of each member in the status."""
-        return {each.member: each.state for each in self.fetch_status().members}
+        return {each.member: each.state for each in self.status().members}
 
     def starts_of(self, member: str) -> list[FakeProcess]:
         """Return every process that was ever started for a member."""
@@ -106,7 +106,7 @@ class SimpleTree(SimpleSystem):
 
     # Operators
 
-    def fetch_status(self) -> TreeView:
+    def status(self) -> TreeView:
         """Ask until a root lives long enough to answer."""
         while True:
             self._requests += 1
@@ -118,7 +118,7 @@ class SimpleTree(SimpleSystem):
 
     def shown(self, name: str) -> MemberView:
         """Return a member from the status."""
-        return next(each for each in self.fetch_status().members if each.member == name)
+        return next(each for each in self.status().members if each.member == name)
 
     def command(self, command: MemberCommand, *selectors: str) -> None:
         self._requests += 1

@@ -19,11 +19,11 @@ class TreeChanges:
     def __init__(self, tree: SimpleTree) -> None:
         self._tree, self._number, self._new = tree, 1, tree.spec
 
-    def choose_start_spec(self, *agents: AgentSpec, goes_back: bool = False) -> ChangePlan:
+    def begin(self, *agents: AgentSpec, goes_back: bool = False) -> ChangePlan:
         """Put these agents on trial, and return the plan."""
         tree = self._tree
         self._number, self._new = self._number + 1, replace(tree.spec, agents=agents)
-        members = {each.member: RunningMember(has_completed=each.completed) for each in tree.fetch_status().members}
+        members = {each.member: RunningMember(has_completed=each.completed) for each in tree.status().members}
         planned = plan_change(tree.spec, None, self._new, members, is_rollback=goes_back)
         tree.bystander.knows_gates(())
         tree.bystander.has_changed = True

@@ -252,7 +252,7 @@ class TreeRules(RuleBasedStateMachine):
         """Return the status if everything is at rest and every actor runs; else None."""
         if self.half_way is not None:
             return None
-        view = self.tree.fetch_status()
+        view = self.tree.status()
         return view if all(each.state == "running" for each in view.actors) else None
 
     def strangers(self) -> list[FakeProcess]:

@@ -136,11 +136,11 @@ def test__member_that_cannot_start__is_a_failure_with_the_reason(cluster: Cluste
 def test__command_that_must_not_be__changes_nothing(
     cluster: Cluster, api: ApiClient, name: str, select: Any, status: int, error: str
 ) -> None:
-    before = {each["member"]: each["incarnation"] for each in cluster.fetch_status()["members"]}
+    before = {each["member"]: each["incarnation"] for each in cluster.status()["members"]}
     answer = ApiClient(api.port, name).post("/v1/restart", select=select, wait=30)
     assert answer.status == status
     assert error in answer.document["error"]
-    assert {each["member"]: each["incarnation"] for each in cluster.fetch_status()["members"]} == before
+    assert {each["member"]: each["incarnation"] for each in cluster.status()["members"]} == before
 
 
 @pytest.fixture
@@ -183,7 +183,7 @@ def test__apply_of_the_same_files__needs_no_verdict(api: ApiClient) -> None:
 
 def sleeping(cluster: Cluster) -> list[str]:
     """Return the argument of each member of the agent `Sleeper`."""
-    members = [each for each in cluster.fetch_status()["members"] if each["member"].startswith("Sleeper/")]
+    members = [each for each in cluster.status()["members"] if each["member"].startswith("Sleeper/")]
     return [psutil.Process(each["pid"]).cmdline()[1] for each in members]
 
 

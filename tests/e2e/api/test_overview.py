@@ -70,7 +70,7 @@ def test__stream__has_everything_and_then_only_the_member_that_has_changed(clust
     with EventStream(api, "/v1/overview").connected() as documents:
         whole = next(documents)
         assert {name: each["pid"] for name, each in whole["members"].items()} == {
-            each["member"]: each["pid"] for each in cluster.fetch_status()["members"]
+            each["member"]: each["pid"] for each in cluster.status()["members"]
         }
         os.kill(whole["members"]["Sleeper/2"]["pid"], signal.SIGKILL)
         change = next(each for each in documents if "members" in each)

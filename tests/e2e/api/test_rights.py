@@ -78,14 +78,14 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, 
         cluster.write(in_yaml(*list_agents(ports), agent("OtherRemoved", f"echo salary; {SLEEP}")), cluster_extra=extra)
         try:
             cluster.launch(wait_for=f"api on http://127.0.0.1:{port}")
-            wait_until(lambda: "gave_up" in {each["phase"] for each in cluster.fetch_status()["agents"]}, 60)
+            wait_until(lambda: "gave_up" in {each["phase"] for each in cluster.status()["agents"]}, 60)
             for name in ("OtherDeployed/1", "OtherRemoved/1", "Sleeper/1", "Sleeper/2", "Sleep/1"):
                 cluster.wait_for_member(name, "serving")
             assert api.post("/v1/run-now", select="OtherJob", wait=60).status == 424
             cluster.write(in_yaml(*list_agents(ports)), cluster_extra=extra)
             # The configuration comes into force, but not all of its members serve.
             assert api.post("/v1/apply", wait=60).status == 424
-            wait_until(lambda: "OtherRemoved" not in {each["agent"] for each in cluster.fetch_status()["agents"]}, 60)
+            wait_until(lambda: "OtherRemoved" not in {each["agent"] for each in cluster.status()["agents"]}, 60)
             cluster.write(in_yaml(*list_agents(ports, FAIL)), cluster_extra=extra)
             assert api.post("/v1/apply", wait=60).status == 424
             # Only now: a change that needs a missing program is refused.

@@ -29,7 +29,7 @@ def restart(cluster: Cluster, member: str = "Sleeper/1") -> int:
     """Restart a member, and return the pid of its next process."""
     assert cluster.run("restart", member).returncode == 0
     name, _, host = member.partition("@")
-    members = cluster.fetch_status()["members"]
+    members = cluster.status()["members"]
     return next(each["pid"] for each in members if (each["member"], each.get("cluster_host", "")) == (name, host))
 
 

@@ -38,11 +38,11 @@ class Site:
 
     def standing(self) -> str:
         """Return the state of its registry from `quaestor status`."""
-        return str(self.cluster.fetch_status()["registry"]["state"])
+        return str(self.cluster.status()["registry"]["state"])
 
     def pids(self, ports: Sequence[int]) -> dict[int, int]:
         """Return the processes that serve on some ports."""
-        return {each["port"]: each["pid"] for each in self.cluster.fetch_status()["members"] if each["port"] in ports}
+        return {each["port"]: each["pid"] for each in self.cluster.status()["members"] if each["port"] in ports}
 
 
 @contextmanager

@@ -108,7 +108,7 @@ def _arrivals(cluster: Cluster, port: int) -> list[tuple[float, float]]:
 
 def _expect_calls(cluster: Cluster) -> None:
     """Wait until each serving member gets calls."""
-    members = [each for each in cluster.fetch_status()["members"] if each["member"].startswith(SERVICE)]
+    members = [each for each in cluster.status()["members"] if each["member"].startswith(SERVICE)]
     ports = [each["port"] for each in members if each["state"] == "serving"]
     now = time.monotonic()
     for port in ports:

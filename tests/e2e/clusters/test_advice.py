@@ -42,7 +42,7 @@ def test__advice__names_the_cluster_and_quotes_names(cluster: Cluster, tmp_path:
     other.write(AGENTS)
     other.launch()
     try:
-        assert advised(other.launcher_output_path) == ["status", "--cluster", "other"]
+        assert advised(other.output) == ["status", "--cluster", "other"]
         named = ("--cluster", cluster.name)
         cluster.run("stop", "My Agent", *named)
         (next_step,) = (
@@ -58,5 +58,5 @@ def test__advice__names_the_cluster_and_quotes_names(cluster: Cluster, tmp_path:
     cluster.start_launcher(*advised(cluster.run("status").stdout))
     cluster.wait_for_output("adopting the members of a launcher that was killed")
     assert cluster.stop() == 0
-    ended = cluster.run(*advised(cluster.launcher_output_path.partition("adopts it")[2]))
+    ended = cluster.run(*advised(cluster.output.partition("adopts it")[2]))
     assert (ended.returncode, ended.stdout) == (0, "down Kept/1: stopped\n")

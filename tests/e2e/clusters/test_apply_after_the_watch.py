@@ -33,7 +33,7 @@ SLOW_TO_STOP = """
 
 
 def change(cluster: Cluster) -> dict[str, Any]:
-    found: dict[str, Any] = cluster.fetch_status()["change"]
+    found: dict[str, Any] = cluster.status()["change"]
     return found
 
 

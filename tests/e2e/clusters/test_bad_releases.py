@@ -74,7 +74,7 @@ def load(cluster: Cluster) -> Iterator[Counter[str]]:
 
 
 def list_pids(cluster: Cluster) -> list[int]:
-    return [each["pid"] for each in cluster.fetch_status()["members"]]
+    return [each["pid"] for each in cluster.status()["members"]]
 
 
 @pytest.mark.long
@@ -109,5 +109,5 @@ def test__canary_of_a_stock_server_that_begins_to_fail__goes_back_without_a_lost
         needed.unlink()
         cluster.wait_for_output("1 is in force again")
         wait_until(lambda: all(each.pid != canary for each in cluster.processes()), what="the end of the canary")
-    assert re.fullmatch(REASON, cluster.fetch_status()["change"]["reason"])
+    assert re.fullmatch(REASON, cluster.status()["change"]["reason"])
     assert results.keys() == {"v1", "v2", "INTERNAL"}

@@ -46,7 +46,7 @@ def test__all_threads_busy__is_not_restarted__but_killed_at_once_when_it_hangs(c
     # The grace period is 45 s, which is too long for the test.
     wait_until(lambda: cluster.member("Pool/1")["restarts"] == 1, timeout_s=30, what="the hung member to be replaced")
     told = "no answer within 0.5 s; unhealthy; killed by SIGKILL"
-    wait_until(lambda: told in cluster.launcher_output_path, what="the launcher to say why")
+    wait_until(lambda: told in cluster.output, what="the launcher to say why")
 
 
 @pytest.mark.long
@@ -61,7 +61,7 @@ def test__no_progress_for_long__is_replaced(cluster: Cluster) -> None:
         wait_until(lambda: cluster.member("Pool/1")["restarts"] == 1, timeout_s=30, what="the replacement")
         assert all(request.exception(10).code() is grpc.StatusCode.UNAVAILABLE for request in stuck)
     wait_until(
-        lambda: "answered no health check for 1 s; unhealthy" in cluster.launcher_output_path,
+        lambda: "answered no health check for 1 s; unhealthy" in cluster.output,
         what="the launcher to say why",
     )
 

@@ -37,12 +37,12 @@ def sides(cluster: Cluster) -> list[tuple[int, list[str], int, int]]:
     """Return the number, the members, the failures and the restarts of each side."""
     return [
         (each["configuration"], each["members"], each["failures"], each["restarts"])
-        for each in cluster.fetch_status()["canary"]
+        for each in cluster.status()["canary"]
     ]
 
 
 def result(cluster: Cluster) -> dict[str, Any]:
-    found: dict[str, Any] = cluster.fetch_status()["change"]
+    found: dict[str, Any] = cluster.status()["change"]
     return found
 
 
@@ -62,7 +62,7 @@ def with_canary(cluster: Cluster) -> Cluster:
 def test__promote__other_members_follow(with_canary: Cluster) -> None:
     cluster = with_canary
     assert sides(cluster) == [(1, ["Worker/2", "Worker/3"], 0, 0), (2, ["Worker/1"], 0, 0)]
-    os.kill(next(each["pid"] for each in cluster.fetch_status()["members"] if each["is_changed"]), signal.SIGKILL)
+    os.kill(next(each["pid"] for each in cluster.status()["members"] if each["is_changed"]), signal.SIGKILL)
     wait_until(lambda: sides(cluster)[1] == (2, ["Worker/1"], 1, 1), what="the failure of the canary to be counted")
     answer = cluster.run("promote", "--yes")
     assert answer.stdout.splitlines() == [
@@ -109,15 +109,15 @@ def test__abort__after_another_launcher__last_good_configuration_comes_back(with
 @pytest.mark.long
 def test__canary_that_adds_and_removes__promote_and_abort_wait_for_those_members(with_canary: Cluster) -> None:
     cluster = with_canary
-    before = {each["member"] for each in cluster.fetch_status()["members"]}
+    before = {each["member"] for each in cluster.status()["members"]}
     changed = AGENTS.format(seconds=200000).replace("processCount: 3", "processCount: 2")
     cluster.write(changed.replace("Other", "New\n    processCount: 2"), cluster_extra="applyChanges: manual")
     digest = json.loads(cluster.run("plan", "-c", str(cluster.directory), "-o", "json").stdout)["digest"]
     assert cluster.run("apply", "--canary", "1", "--digest", digest).returncode == 0
-    assert {each["member"] for each in cluster.fetch_status()["members"]} == {*before, "New/1"}
+    assert {each["member"] for each in cluster.status()["members"]} == {*before, "New/1"}
     answer = cluster.run("abort", "--yes")
     assert (answer.returncode, "stop New/1: gone" in answer.stdout) == (0, True), answer.stderr
-    assert {each["member"] for each in cluster.fetch_status()["members"]} == before
+    assert {each["member"] for each in cluster.status()["members"]} == before
 
     assert cluster.run("apply", "--yes", "--canary", "1").returncode == 0
     answer = cluster.run("promote", "--yes")
@@ -127,7 +127,7 @@ def test__canary_that_adds_and_removes__promote_and_abort_wait_for_those_members
         "configuration 4 starts New/2",
         "configuration 4 stops Other/1 and Worker/3",
     ]
-    states = {each["member"]: each["state"] for each in cluster.fetch_status()["members"]}
+    states = {each["member"]: each["state"] for each in cluster.status()["members"]}
     assert states == dict.fromkeys(("Worker/1", "Worker/2", "New/1", "New/2"), "serving")
 
 

@@ -74,7 +74,7 @@ def test__moved_members__are_checked_at_their_old_address_until_they_are_replace
     moved = {"Web/1": ("127.0.0.2", 2), "Web/2": ("127.0.0.2", 2)}
 
     def there() -> dict[str, tuple[str, int]]:
-        serving = (each for each in cluster.fetch_status()["members"] if each["state"] == "serving")
+        serving = (each for each in cluster.status()["members"] if each["state"] == "serving")
         return {each["member"]: (each["host"], each["incarnation"]) for each in serving}
 
     wait_until(lambda: there() == moved, timeout_s=60, what="both members to listen at the new address")

@@ -30,15 +30,15 @@ def test__depends_on_serving__starts_after_and_stops_before_its_dependency(clust
     cluster.write(STORE_AND_WORKERS.format(condition="serving", marker=marker, script="exec sleep 100000", extra=""))
     cluster.launch(wait_for="Store/1      starting")
     assert "agent Worker waits for Store (serving)" in cluster.run("status").stdout
-    assert [member["state"] for member in cluster.fetch_status()["members"] if member["member"] != "Store/1"] == [
+    assert [member["state"] for member in cluster.status()["members"] if member["member"] != "Store/1"] == [
         "pending"
     ] * 2
     marker.touch()
     cluster.wait_for_output("all 3 members serve")
-    serving = [line.split()[1] for line in cluster.launcher_output_path.splitlines() if " serving " in line]
+    serving = [line.split()[1] for line in cluster.output.splitlines() if " serving " in line]
     assert serving[0] == "Store/1"
     assert cluster.stop() == 0
-    stopped = [line.split()[1] for line in cluster.launcher_output_path.splitlines() if " stopped  " in line]
+    stopped = [line.split()[1] for line in cluster.output.splitlines() if " stopped  " in line]
     assert sorted(stopped[:2]) == ["Worker/1", "Worker/2"]
     assert stopped[2] == "Store/1"
 
@@ -75,7 +75,7 @@ def test__start_concurrency__limits_how_many_start_at_once(cluster: Cluster) -> 
     started: list[str] = []
     for already in range(0, 5, 2):
         cluster.wait_for_output(f"Job/{min(already + 2, 5)}        starting")
-        starting = [member for member in cluster.fetch_status()["members"] if member["state"] == "starting"]
+        starting = [member for member in cluster.status()["members"] if member["state"] == "starting"]
         assert len(starting) <= 2
         # Job/5 starts when one of the earlier members serves. The status may not show the other as serving yet.
         new = [member for member in starting if member["member"] not in started]

@@ -42,7 +42,7 @@ def log(cluster: Cluster, name: str = "test") -> str:
 def test__detach__returns_when_all_serve_and_refuses_a_second_start(detached: Cluster) -> None:
     code, told = detach(detached)
     assert code == 0, told
-    status = detached.fetch_status()
+    status = detached.status()
     assert [member["state"] for member in status["members"]] == ["serving", "serving"]
     launcher = psutil.Process(status["launcher_pid"])
     assert f"test runs in the background (pid {launcher.pid}): 2/2 members serving" in told
@@ -132,7 +132,7 @@ def test__detach__with_unreadable_files__starts_the_configuration_in_force_and_w
     detached.write("{{{")
     code, told = detach(detached)
     assert (code, "running test from its history" in told) == (0, True)
-    assert "not valid YAML" in detached.fetch_status()["refused"][0]
+    assert "not valid YAML" in detached.status()["refused"][0]
     detached.write(agents.replace("Web", "Shop"))
     detached.wait_for_member("Shop/1", "serving")
-    assert detached.fetch_status()["refused"] == []
+    assert detached.status()["refused"] == []

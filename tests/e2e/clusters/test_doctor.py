@@ -123,7 +123,7 @@ def test__taken_port_for_other_clients__is_found(cluster: Cluster, key: str) -> 
 def test__all_supervisors_killed__orphans_and_stale_files_are_found(cluster: Cluster) -> None:
     cluster.configure(shutdown_action="None")
     cluster.launch()
-    pids = [member["pid"] for member in cluster.fetch_status()["members"]]
+    pids = [member["pid"] for member in cluster.status()["members"]]
     admin = int((cluster.directory / "run" / "test" / "admin.pid").read_text().split()[0])
     assert cluster.launcher is not None
     cluster.launcher.kill()
@@ -311,10 +311,7 @@ def test__agent_removed_after_the_launcher_was_killed__its_members_are_found(clu
     # With the history, the next launcher would know the agent, and stop it.
     shutil.rmtree(cluster.directory / "log" / cluster.name / "history")
     cluster.launch()
-    assert (
-        f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}"
-        in cluster.launcher_output_path
-    )
+    assert f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}" in cluster.output
     found = findings(cluster)
     assert found["orphans"]["what"].startswith("Gone/1 is running without a supervisor")
     assert f"kill -- -{pid}" in found["orphans"]["remedy"]

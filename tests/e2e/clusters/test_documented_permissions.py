@@ -47,7 +47,7 @@ def test__floating_members_and_every_command(tmp_path: Path, etcd: EtcdCluster) 
             wait_until(client.all_or_nothing, 60, "the worker")
         expect_commands(hosts)
         for host in hosts.by_name.values():
-            assert "denied" not in host.launcher_output_path
+            assert "denied" not in host.output
             assert host.stop() == 0
         assert not etcd.ctl("get", "--prefix", "services/")
 
@@ -70,4 +70,4 @@ def expect_commands(hosts: Hosts) -> None:
     assert "denied" not in found
     assert "refuses" not in found
     for name in hosts.by_name:
-        assert hosts[name].fetch_status()["coordination"]["trouble"] == ""
+        assert hosts[name].status()["coordination"]["trouble"] == ""

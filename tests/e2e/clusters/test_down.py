@@ -37,7 +37,7 @@ def begin_down(cluster: Cluster, *options: str) -> subprocess.Popen[str]:
 
 
 def pids(cluster: Cluster) -> dict[str, int]:
-    return {each["member"]: each["pid"] for each in cluster.fetch_status()["members"]}
+    return {each["member"]: each["pid"] for each in cluster.status()["members"]}
 
 
 def launch_stubborn(cluster: Cluster, at_term: str) -> None:
@@ -51,7 +51,7 @@ def launch_stubborn(cluster: Cluster, at_term: str) -> None:
 
 def moments(cluster: Cluster, *texts: str) -> list[int]:
     """Return where each text stands in the launcher's output."""
-    return [cluster.launcher_output_path.index(text) for text in texts]
+    return [cluster.output.index(text) for text in texts]
 
 
 @pytest.mark.long
@@ -83,7 +83,7 @@ def test__members__end_in_the_order_of_dependencies_after_their_requests(cluster
         words.put(None)
         assert request.result(60) == b"all done"
     assert command.communicate(timeout=60)[0] == "down test: stopped\n"
-    assert (command.returncode, cluster.wait_for_exit(), cluster.relatives()) == (0, 0, [])
+    assert (command.returncode, cluster.wait_for_end(), cluster.relatives()) == (0, 0, [])
     order = moments(cluster, "Pool/1       stopped", "Data/1       stopping", "Data/1       stopped")
     assert order == sorted(order)
 
@@ -102,7 +102,7 @@ def test__second_command__and_a_signal__do_not_hurry_the_members(cluster: Cluste
     cluster.launcher.terminate()
     cluster.wait_for_output("SIGTERM: stopping already; the next signal kills members at once")
     go.touch()
-    assert (cluster.wait_for_exit(), done.exists()) == (0, True)
+    assert (cluster.wait_for_end(), done.exists()) == (0, True)
 
 
 @pytest.mark.long
@@ -111,7 +111,7 @@ def test__force__ends_members_at_once__also_after_an_orderly_command(cluster: Cl
     assert cluster.run("down", "--timeout", "0").returncode == 124
     ended = cluster.run("down", "--force")
     assert (ended.returncode, ended.stdout) == (0, "down test: stopped\n")
-    assert (cluster.wait_for_exit(), cluster.relatives()) == (0, [])
+    assert (cluster.wait_for_end(), cluster.relatives()) == (0, [])
 
 
 @pytest.mark.long
@@ -142,7 +142,7 @@ def test__members_of_an_ended_cluster__end_as_their_agents_say__and_the_next_one
     nothing = cluster.run("down", "--members")
     assert (nothing.returncode, "no cluster is running here" in nothing.stderr) == (4, True)
     cluster.launch()
-    after = cluster.fetch_status()["members"]
+    after = cluster.status()["members"]
     assert [(each["state"], each["restarts"], each["reason"]) for each in after] == [
         ("serving", 0, "cluster start")
     ] * 2
@@ -156,7 +156,7 @@ def test__killed_launcher__killed_tree(cluster: Cluster) -> None:
     cluster.write(f"{agents}    clusterShutdownAction: Kill\n")
     for is_whole_tree in (False, True):
         cluster.launch()
-        assert "adopting the members" not in cluster.launcher_output_path
+        assert "adopting the members" not in cluster.output
         if not is_whole_tree:
             # This holds until the end of the cluster, so not in the next one.
             assert cluster.run("scale", "Kept", "2").returncode == 0
@@ -196,12 +196,12 @@ def test__another_cluster_runs__status_names_left_members__and_down_wants_a_name
         shown = cluster.run("status").stdout
         assert f"cluster test has stopped: 1 member keeps running: Left/1 (pid {left});" in shown
         assert "`quaestor down --members --cluster test` stops it" in shown
-        assert other.fetch_status()["without_cluster"] == [{"cluster": "test", "member": "Left/1", "pid": left}]
+        assert other.status()["without_cluster"] == [{"cluster": "test", "member": "Left/1", "pid": left}]
         cluster.launch()
         unnamed = cluster.run("down", "--members")
         assert (unnamed.returncode, "several clusters run here: other, test" in unnamed.stderr) == (1, True)
         assert cluster.run("down", "--members", "--cluster", "test").returncode == 0
-        assert other.fetch_status()["without_cluster"] == []
+        assert other.status()["without_cluster"] == []
     finally:
         assert cluster.run("down", "--members", "--cluster", "other").returncode == 0
 
@@ -215,7 +215,7 @@ def test__root_or_launcher_that_stands_still__ends_nevertheless(cluster: Cluster
         pid = cluster.actor_pid(actor) if actor else cluster.launcher.pid
         subprocess.run(["kill", "-STOP", str(pid)], check=True)
         assert cluster.run("down", *options).returncode == 0
-        assert (cluster.wait_for_exit(), cluster.relatives()) == (0, [])
+        assert (cluster.wait_for_end(), cluster.relatives()) == (0, [])
 
 
 @pytest.mark.long
@@ -252,5 +252,5 @@ def test__balancer_alone__is_ended_like_a_cluster(cluster: Cluster) -> None:
     assert f"`quaestor down --cluster {name}`" in found["remedy"]
     ended = cluster.run("down", "--cluster", name)
     assert (ended.returncode, ended.stdout) == (0, f"down {name}: stopped\n")
-    assert cluster.wait_for_exit() == 0
+    assert cluster.wait_for_end() == 0
     assert not any(map(is_alive, cluster.relatives()))

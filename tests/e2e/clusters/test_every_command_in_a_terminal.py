@@ -109,7 +109,7 @@ def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Pa
         for command in (("backup", str(tmp_path / "backup")), ("restore", str(tmp_path / "backup"), "--yes")):
             assert "records" in run(other, *command, may_wrap=True).replace("\n", "")
             done.add(command[0])
-        before = cluster.fetch_status()
+        before = cluster.status()
         for key, expected, command, seen in (
             ("C-c", 130, ("status", "-w"), "Worker/2"),
             ("C-c", 130, ("top",), "q quit"),
@@ -118,7 +118,7 @@ def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Pa
             ("C-c", 130, ("logs", "-f", "Worker/1"), "serves on"),
         ):
             run_until(other, key, *command, seen=seen, expected=expected)
-        after = cluster.fetch_status()
+        after = cluster.status()
         assert [member["pid"] for member in after["members"]] == [member["pid"] for member in before["members"]]
         assert after["launcher_pid"] == before["launcher_pid"]
         assert "stopped" in run(other, "down")

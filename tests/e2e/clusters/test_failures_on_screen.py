@@ -67,7 +67,7 @@ def test__each_failure__is_explained_by_the_first_command_as_the_page_says(name:
         pytest.skip(reason)
     with staged(FAILURES[name], folder) as cluster:
         if name == "etcd does not answer":
-            wait_until(lambda: cluster.fetch_status()["registry"]["state"] == "degraded", what="the registry to notice")
+            wait_until(lambda: cluster.status()["registry"]["state"] == "degraded", what="the registry to notice")
         screen = first_screen(cluster, folder)
         if FAILURES[name].state != "serving":
             assert cluster.run("explain").stdout.startswith("Shop/1: "), "without a name it explains what fails"

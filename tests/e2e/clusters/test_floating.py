@@ -60,7 +60,7 @@ def test__three_hosts__run_each_member_once_and_one_host_coordinates(tmp_path: P
         assert hosts.coordinator() in NAMES
         assert overlap_s(hosts.testimonies()) == 0.0
         for name in NAMES:
-            view = hosts[name].fetch_status()["coordination"]
+            view = hosts[name].status()["coordination"]
             assert (view["host"], view["trouble"]) == (name, "")
 
 

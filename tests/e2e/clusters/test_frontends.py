@@ -28,7 +28,7 @@ def listeners(cluster: Cluster) -> set[int]:
 
 def frontends(cluster: Cluster) -> dict[str, int]:
     """Return the pids of the running frontends, by name."""
-    actors = cluster.fetch_status()["actors"]
+    actors = cluster.status()["actors"]
     return {actor["name"]: actor["pid"] for actor in actors if actor["name"] in NAMES and actor["state"] == "running"}
 
 

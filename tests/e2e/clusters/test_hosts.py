@@ -115,7 +115,7 @@ def test__no_wait__ends_when_the_host_has_got_the_command(three: list[HostCluste
 
 def test__ctrl_c__ends_the_command_and_the_hosts_go_on(three: list[HostCluster]) -> None:
     first, before = three[0], pids(three[0])
-    actors = first.fetch_status()["actors"]
+    actors = first.status()["actors"]
     (held,) = [each["pid"] for each in actors if (each["cluster_host"], each["name"]) == ("a2", "agent/Sleeper")]
     # A stopped host gets the command when it goes on.
     os.kill(held, signal.SIGSTOP)

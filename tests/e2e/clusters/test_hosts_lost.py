@@ -32,7 +32,7 @@ def test__host_without_power__is_shown_with_the_age_of_its_answer_and_comes_back
     before = first.members()
     third.cut_power()
     wait_until(lambda: see([first, second], third, "lost"), PATIENCE_S, "it to be lost")
-    seen = second.fetch_status()
+    seen = second.status()
     (host,) = [each for each in seen["hosts"] if each["name"] == "a3"]
     assert (host["is_current"], host["reason"]) == (False, "not heard any more")
     assert host["answered"] is not None
@@ -79,7 +79,7 @@ def test__host_that_is_stopped_in_order__has_left(three: list[HostCluster]) -> N
 
 def test__actor_for_the_other_hosts_hangs__this_host_is_shown(three: list[HostCluster]) -> None:
     first = three[0]
-    actors = first.fetch_status()["actors"]
+    actors = first.status()["actors"]
     (pid,) = [each["pid"] for each in actors if (each["cluster_host"], each["name"]) == ("a1", "hosts")]
     os.kill(pid, signal.SIGSTOP)
     answer = first.run("status")
@@ -98,7 +98,7 @@ def test__actor_for_the_other_hosts_hangs__this_host_is_shown(three: list[HostCl
 @pytest.mark.parametrize("victim", ["hosts", "root"])
 def test__actor_that_is_killed__is_replaced_and_all_are_known_again(three: list[HostCluster], victim: str) -> None:
     first = three[0]
-    actors = first.fetch_status()["actors"]
+    actors = first.status()["actors"]
     former = {(each["cluster_host"], each["name"]): each["pid"] for each in actors}
     (process,) = [each for each in first.everything() if each.pid == former["a1", victim]]
     process.kill()

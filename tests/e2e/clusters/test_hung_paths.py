@@ -53,7 +53,7 @@ def configure(cluster: Cluster, agents, *, settings=None, **more):
 
 
 def members(cluster: Cluster):
-    return {each["member"].removesuffix("/1"): each for each in cluster.fetch_status()["members"]}
+    return {each["member"].removesuffix("/1"): each for each in cluster.status()["members"]}
 
 
 def wait_for_new_process(cluster: Cluster, name: str, pid: int):
@@ -69,7 +69,7 @@ def assert_shop_is_supervised(cluster: Cluster):
 
 
 def assert_no_actor_was_replaced(cluster: Cluster):
-    assert [each["name"] for each in cluster.fetch_status()["actors"] if each["restarts"]] == []
+    assert [each["name"] for each in cluster.status()["actors"] if each["restarts"]] == []
 
 
 def assert_down_works(cluster: Cluster):
@@ -139,7 +139,7 @@ def test__files_of_the_configuration_hang__changes_and_launches_go_on(cluster, m
     assert pid != before["Included"]
     assert_down_works(cluster)
     mounts.release(share)
-    assert (ended.wait(60), cluster.wait_for_exit()) == (0, 0)
+    assert (ended.wait(60), cluster.wait_for_end()) == (0, 0)
 
 
 def test__files_hang_at_the_first_launch__their_agents_follow_later(cluster, mounts, share):
@@ -234,7 +234,7 @@ def test__server_of_open_logs_hangs__a_new_tree_starts_and_nothing_is_lost(clust
         try:
             wait_until(lambda: str(logs) in Path(f"/proc/{server.pid}/mountinfo").read_text(), what="the mount")
             cluster.start_launcher("cluster", "--detach", "-c", cluster.directory)
-            assert cluster.wait_for_exit() == 0
+            assert cluster.wait_for_end() == 0
             # The kernel would keep the first process, which has its log open, until the server answers.
             assert cluster.run("stop", "Shop").returncode == 0
             server.send_signal(signal.SIGSTOP)

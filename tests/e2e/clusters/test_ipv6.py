@@ -18,9 +18,9 @@ def test__ipv6_address__works_for_members_balancer_metrics_and_commands(cluster:
     cluster.launch()
     cluster.wait_for_output("handed out to clients")
     one = f"[::1]:{cluster.worker_ports[0]}"
-    assert f"serving      {one}, pid" in cluster.launcher_output_path
-    assert f"metrics on http://[::1]:{metrics}/metrics" in cluster.launcher_output_path
-    assert cluster.fetch_status()["balancer_address"] == f"[::1]:{cluster.balancer_port}"
+    assert f"serving      {one}, pid" in cluster.output
+    assert f"metrics on http://[::1]:{metrics}/metrics" in cluster.output
+    assert cluster.status()["balancer_address"] == f"[::1]:{cluster.balancer_port}"
     found = cluster.run("discover", "Worker", "-o", "json")
     assert found.returncode == 0, found.stderr
     assert one in {f"[{each['host']}]:{each['port']}" for each in json.loads(found.stdout)["locations"]}

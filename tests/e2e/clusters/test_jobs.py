@@ -116,7 +116,7 @@ def test__floating_job__runs_each_time_once_while_its_hosts_are_lost(tmp_path: P
             for event in json.loads(hosts[name].run("events", "Tick", "-n", "1000", "-o", "json").stdout)["events"]
             if event["after"] == "running" and event["run"] and event.get("cluster_host", name) == name
         ]
-        members = hosts[ran_on[2]].fetch_status()["members"]
+        members = hosts[ran_on[2]].status()["members"]
         (shown,) = (each["job"] for each in members if each["job"] and each["cluster_host"] == ran_on[2])
     assert (len(set(ran_on)), tokens()) == (3, sorted(tokens()))
     assert len(set(due)) == len(due) >= 6

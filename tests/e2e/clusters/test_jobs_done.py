@@ -23,7 +23,7 @@ AGENTS = """
 def test__job_that_is_done__is_waited_for_restarted_and_done_again_when_it_changes(cluster: Cluster) -> None:
     cluster.write(AGENTS.format(word="first", seconds=100000))
     cluster.launch()
-    assert "1 of 2 members serve, the work of the others is done; `quaestor status`" in cluster.launcher_output_path
+    assert "1 of 2 members serve, the work of the others is done; `quaestor status`" in cluster.output
     waited = cluster.run("wait", "--timeout", "30")
     assert (waited.returncode, waited.stderr) == (0, "")
     assert "1/2 members serving, 1 done" in cluster.run("status").stdout

@@ -24,7 +24,7 @@ def test__life_of_a_cluster__is_one_json_object_a_line(cluster: Cluster) -> None
     os.kill(cluster.member("Worker/1")["pid"], signal.SIGKILL)
     cluster.wait_for_output("killed by SIGKILL")
     assert cluster.stop() == 0
-    told = lines(cluster.launcher_output_path)
+    told = lines(cluster.output)
     assert all(line.keys() >= {"time", "level", "logger", "message"} for line in told)
     again = [line for line in told if line.get("member") == "Worker/1" and line["incarnation"] == 2]
     assert "killed by SIGKILL" in again[0]["reason"]
@@ -49,5 +49,5 @@ def test__invalid_configuration__is_reported_in_json(cluster: Cluster) -> None:
     cluster.environment_extra["QUAESTOR_LOG_FORMAT"] = "json"
     cluster.launch()
     cluster.configure(agent_extra="    processCuont: 1")
-    wait_until(lambda: "processCuont" in cluster.launcher_output_path, 30.0, "the complaint")
-    assert any("everything continues as before" in line["message"] for line in lines(cluster.launcher_output_path))
+    wait_until(lambda: "processCuont" in cluster.output, 30.0, "the complaint")
+    assert any("everything continues as before" in line["message"] for line in lines(cluster.output))

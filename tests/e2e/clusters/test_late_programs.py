@@ -32,10 +32,7 @@ def test__disk_mounted_late_and_removed__affects_only_its_agent(cluster: Cluster
     assert f"{file}:12:19: agents[1].executablePath: no such program; looked for {disk}/run" in checked.stderr
 
     cluster.launch(wait_for="Here/1       serving")
-    assert (
-        f"{file}:12:19: agents[1].executablePath: no such program; looked for {disk}/run"
-        in cluster.launcher_output_path
-    )
+    assert f"{file}:12:19: agents[1].executablePath: no such program; looked for {disk}/run" in cluster.output
     # The supervisor may not have reported its members yet.
     late = cluster.wait_for_member("Late/1", "pending")
     assert late["failed_starts"] == 0
@@ -46,16 +43,16 @@ def test__disk_mounted_late_and_removed__affects_only_its_agent(cluster: Cluster
     (disk / "new").chmod(0o755)
     (disk / "new").rename(disk / "run")
     cluster.wait_for_member("Late/1", "serving")
-    pids = {each["member"]: each["pid"] for each in cluster.fetch_status()["members"]}
+    pids = {each["member"]: each["pid"] for each in cluster.status()["members"]}
 
     disk.rename(cluster.directory / "unmounted")
     assert cluster.launcher is not None
     cluster.launcher.kill()
     cluster.launcher.wait()
     cluster.launch()
-    assert "adopting the members of a launcher that was killed" in cluster.launcher_output_path
+    assert "adopting the members of a launcher that was killed" in cluster.output
     cluster.wait_for_member("Late/1", "serving")
-    assert {each["member"]: each["pid"] for each in cluster.fetch_status()["members"]} == pids
+    assert {each["member"]: each["pid"] for each in cluster.status()["members"]} == pids
 
     cluster.write(CONFIGURATION.replace("disk/run", "disk/rnu"))
     cluster.wait_for_output("the configuration changed, and cannot be used; everything continues as before")
@@ -66,7 +63,7 @@ def test__disk_mounted_late_and_removed__affects_only_its_agent(cluster: Cluster
     cluster.wait_for_output("the configuration changed; this machine still lacks something")
     cluster.wait_for_member("Here/2", "serving")
     assert cluster.run("apply", "--yes").returncode == 0
-    assert {each["member"]: each["pid"] for each in cluster.fetch_status()["members"]}.items() > pids.items()
+    assert {each["member"]: each["pid"] for each in cluster.status()["members"]}.items() > pids.items()
 
 
 def test__balancer_with_a_late_certificate__members_serve_meanwhile(cluster: Cluster) -> None:
@@ -78,10 +75,7 @@ def test__balancer_with_a_late_certificate__members_serve_meanwhile(cluster: Clu
     file.write_text(file.read_text().replace("  hostName", f"{named}  hostName", 1))
     cluster.launch(wait_for="Worker/1     serving")
     cluster.wait_for_member("Worker/2", "serving")
-    assert (
-        f"{file}:3:16: loadBalancerConfig.certificate: there is no file {disk / certificate.name}"
-        in cluster.launcher_output_path
-    )
-    assert cluster.fetch_status()["balancer_address"] is None
+    assert f"{file}:3:16: loadBalancerConfig.certificate: there is no file {disk / certificate.name}" in cluster.output
+    assert cluster.status()["balancer_address"] is None
     certificate.parent.rename(disk)
-    wait_until(lambda: cluster.fetch_status()["balancer_address"], timeout_s=30, what="the balancer to listen")
+    wait_until(lambda: cluster.status()["balancer_address"], timeout_s=30, what="the balancer to listen")

@@ -32,7 +32,7 @@ def test__killed_worker__is_replaced_and_omitted_meanwhile(running: Cluster) -> 
     assert replacement["state"] == "serving"
     assert replacement["pid"] != victim["pid"]
     assert replacement["restarts"] == 1
-    assert "Worker/1     starting     killed by SIGKILL" in running.launcher_output_path
+    assert "Worker/1     starting     killed by SIGKILL" in running.output
 
 
 def test__worker_that_turns_not_serving__is_restarted(running: Cluster) -> None:
@@ -117,7 +117,7 @@ def test__killed_launcher__actors_run_on_and_the_next_launcher_takes_over(runnin
     assert pids(running) == before
     assert "its launcher was killed; everything keeps running" in running.run("status").stdout
     running.launch()
-    assert "adopting the members of a launcher that was killed" in running.launcher_output_path
+    assert "adopting the members of a launcher that was killed" in running.output
     assert pids(running) == before
     assert running.stop() == 0
     wait_until(lambda: not any(map(is_alive, left)), what="all processes to end")
@@ -146,11 +146,11 @@ def test__stop__surviving_members__are_adopted_by_the_next_start(cluster: Cluste
 
 
 def test__second_launch__is_refused_and_changes_nothing(running: Cluster) -> None:
-    before = running.fetch_status()["members"]
+    before = running.status()["members"]
     again = running.run("cluster", "-c", str(running.directory))
     assert again.returncode == 5
     assert "is running already (launcher pid " in again.stderr
-    assert [member["pid"] for member in running.fetch_status()["members"]] == [member["pid"] for member in before]
+    assert [member["pid"] for member in running.status()["members"]] == [member["pid"] for member in before]
 
 
 def test__taken_balancer_port__start_fails_and_names_the_holder(running: Cluster, tmp_path: Path) -> None:

@@ -77,7 +77,7 @@ def workers(cluster: Cluster) -> str:
 def test__etcd__serves_before_a_worker_starts(cluster: Cluster, etcd: Etcd) -> None:
     etcd.configure(workers=workers(cluster))
     cluster.launch()
-    told = [line.split()[1:3] for line in cluster.launcher_output_path.splitlines()]
+    told = [line.split()[1:3] for line in cluster.output.splitlines()]
     first_worker = min(told.index([f"Worker/{number}", "starting"]) for number in (1, 2))
     assert told.index(["KeyValueStore/1", "serving"]) < first_worker
     assert etcd.process.exe() == str(program("etcd"))

@@ -51,7 +51,7 @@ def wait_for_members(cluster: Cluster, count: int) -> dict[str, int]:
 
 def restarts(cluster: Cluster) -> dict[str, int]:
     """Return the actors that were restarted."""
-    return {actor["name"]: actor["restarts"] for actor in cluster.fetch_status()["actors"] if actor["restarts"]}
+    return {actor["name"]: actor["restarts"] for actor in cluster.status()["actors"] if actor["restarts"]}
 
 
 @pytest.fixture
@@ -128,6 +128,6 @@ def test__hundreds_of_agents_on_a_busy_machine__nothing_is_killed_for_being_one_
     assert cluster.run("apply", "--yes").returncode == 0
     reloaded = wait_for_members(cluster, MANY)
     assert {name for name, pid in restarted.items() if reloaded[name] != pid} == {"Sleeper0/1"}
-    assert restarts(cluster) == {}, cluster.launcher_output_path
-    assert cluster.stop(timeout_s=LONG_S) == 0, cluster.launcher_output_path
+    assert restarts(cluster) == {}, cluster.output
+    assert cluster.stop(timeout_s=LONG_S) == 0, cluster.output
     assert cluster.relatives() == []

@@ -131,7 +131,7 @@ def test__changed_configuration__starts_moves_and_stops_the_endpoint(cluster: Cl
     cluster.wait_for_output(f"metrics on http://127.0.0.1:{other}/metrics")
     assert value(other, "quaestor_members", "Worker", "serving") == 2
     cluster.configure()
-    wait_until(lambda: all(a["name"] != "metrics" for a in cluster.fetch_status()["actors"]), TIMEOUT_S, "them to end")
+    wait_until(lambda: all(a["name"] != "metrics" for a in cluster.status()["actors"]), TIMEOUT_S, "them to end")
 
 
 def test__balancer_alone__has_metrics_too(cluster: Cluster, port: int, tmp_path: Path) -> None:

@@ -48,12 +48,12 @@ def test__the_cookie__is_in_no_argument_and_no_member(cluster: Cluster) -> None:
     for process in cluster.processes():
         assert secret not in " ".join(process.cmdline())
     assert secret not in " ".join(member.environ().values())
-    assert secret not in cluster.launcher_output_path
+    assert secret not in cluster.output
 
 
 @pytest.mark.long
 def test__thousand_hostile_frames_on_every_port__have_no_effect(running: Cluster) -> None:
-    before = running.fetch_status()
+    before = running.status()
     with tempfile.TemporaryDirectory() as folder, discovery(running.balancer_port) as client:
         wait_until(lambda: len(client.all()) == 2, what="both locations")
         canary = Path(folder) / "canary"
@@ -63,7 +63,7 @@ def test__thousand_hostile_frames_on_every_port__have_no_effect(running: Cluster
             attack(port, count=FRAMES_PER_PORT, seed=seed, canary=canary)
             assert client.all() == sorted(running.worker_ports)
         assert not canary.exists()
-    after = running.fetch_status()
+    after = running.status()
     # `since` comes from two clocks, and may differ by a millisecond.
     times = {"for_s": None, "since": None}
     assert [actor | times for actor in after["actors"]] == [actor | times for actor in before["actors"]]

@@ -51,9 +51,7 @@ agents:
 """
         )
         balancer.launch("load-balancer", wait_for="running")
-        wait_until(
-            lambda: balancer.launcher_output_path.count(": handed out to clients") == offered, what="the locations"
-        )
+        wait_until(lambda: balancer.output.count(": handed out to clients") == offered, what="the locations")
 
     return start
 

@@ -43,7 +43,7 @@ def test__cluster__uses_the_file_and_follows_its_changes(cluster: Cluster) -> No
     found = cluster.run("discover", "Worker").stdout
     assert all(str(port) in found for port in cluster.worker_ports)
     write(cluster, cluster.worker_ports[:1])
-    wait_until(lambda: len(cluster.fetch_status()["members"]) == 1, what="the other member to end")
+    wait_until(lambda: len(cluster.status()["members"]) == 1, what="the other member to end")
     answer = cluster.run("apply", "--yes")
     assert "nothing" in answer.stdout + answer.stderr
     assert cluster.stop() == 0

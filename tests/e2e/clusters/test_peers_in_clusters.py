@@ -83,7 +83,7 @@ def test__service_that_registers_itself__is_named_while_it_lives(balancer: Clust
         os.kill(groups.daemon(), signal.SIGKILL)
         wait_until(lambda: groups.group().get("peers"), what="the member to join the next daemon")
         assert discovered(balancer) == [f"localhost:{port}"]
-        assert "withheld" not in balancer.launcher_output_path
+        assert "withheld" not in balancer.output
         worker.kill()
         expect(balancer)
     assert groups.show() is not None
@@ -259,7 +259,7 @@ def test__members_of_a_cluster__lead_on_while_the_cluster_is_killed_and_comes_ba
     assert groups.group()["leader"]["token"] > before["leader"]["token"]
     assert groups.daemon() == daemon
     assert cluster.stop() == 0
-    assert cluster.launcher_output_path.endswith(" stopped\n")
+    assert cluster.output.endswith(" stopped\n")
     assert groups.daemon() == daemon
     wait_until(lambda: not groups.group().get("peers"), what="the group to be empty")
 

@@ -47,7 +47,7 @@ def test__http__wrong_status__is_unhealthy(cluster: Cluster) -> None:
     cluster.wait_for_output("; unhealthy")
     page.touch()
     cluster.wait_for_member("Web/1", "serving")
-    assert "404" in cluster.launcher_output_path
+    assert "404" in cluster.output
 
 
 def test__http__hung_server__is_found_by_the_timeout(cluster: Cluster) -> None:

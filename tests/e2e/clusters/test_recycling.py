@@ -10,7 +10,7 @@ from testbed.waiting import wait_until
 def states_of(cluster: Cluster) -> list[tuple[str, str]]:
     """Return member and state from every line of the launcher."""
     found = []
-    for line in cluster.launcher_output_path.splitlines():
+    for line in cluster.output.splitlines():
         words = line.split()
         if len(words) > 2 and words[1].startswith("Worker/"):
             found.append((words[1], words[2]))
@@ -38,7 +38,7 @@ def test__old_members__are_replaced_one_after_the_other(cluster: Cluster) -> Non
     cluster.launch()
     cluster.wait_for_output("Worker/1     draining     recycled: it is older than 0.0003 h")
     cluster.wait_for_output("Worker/2     draining     recycled: it is older than 0.0003 h")
-    wait_until(lambda: cluster.fetch_status()["members"][1]["restarts"] >= 1, what="both to be replaced")
+    wait_until(lambda: cluster.status()["members"][1]["restarts"] >= 1, what="both to be replaced")
     assert most_away(states_of(cluster)) == 1
 
 
@@ -58,7 +58,7 @@ def test__busy_member__is_not_recycled(cluster: Cluster) -> None:
     path.write_text(text + idle)
     cluster.launch()
     cluster.wait_for_output("recycled: it is older than 0.0004 h")
-    assert {member["restarts"] for member in cluster.fetch_status()["members"] if member["member"] != "Idle/1"} == {0}
+    assert {member["restarts"] for member in cluster.status()["members"] if member["member"] != "Idle/1"} == {0}
 
 
 def test__large_member__is_replaced(cluster: Cluster) -> None:

@@ -30,7 +30,7 @@ def agent(name: str, *, seconds: int = 100000, count: int = 1, extra: str = "") 
 
 
 def pids(cluster: Cluster) -> dict[str, int]:
-    return {member["member"]: member["pid"] for member in cluster.fetch_status()["members"]}
+    return {member["member"]: member["pid"] for member in cluster.status()["members"]}
 
 
 def reload(cluster: Cluster) -> None:
@@ -121,7 +121,7 @@ def test__invalid_file__is_reported_and_the_old_configuration_stays(cluster: Clu
     cluster.write(agent("A", extra="processCuont: 3"))
     reload(cluster)
     cluster.wait_for_output("unknown key (did you mean processCount?)")
-    assert "everything continues as before" in cluster.launcher_output_path
+    assert "everything continues as before" in cluster.output
     told = "the previous one stays in force: "
     wait_until(lambda: told in cluster.run("status").stdout, what="the status to tell that the change is refused")
     assert cluster.run("plan", "-c", str(cluster.directory)).returncode == 2
@@ -148,7 +148,7 @@ def test__probe_and_log_level__change_without_a_restart(cluster: Cluster) -> Non
     reload(cluster)
     cluster.wait_for_output("change   A: probe")
     assert pids(cluster) == before
-    wait_until(lambda: cluster.fetch_status()["change"]["result"] == "good", what="the new check to prove itself")
+    wait_until(lambda: cluster.status()["change"]["result"] == "good", what="the new check to prove itself")
     (cluster.directory / "ill").touch()
     cluster.wait_for_output("; unhealthy")
 
@@ -176,7 +176,7 @@ def test__changed_balancer_port__moves_the_balancer_and_no_member(cluster: Clust
     cluster.configure_balancer()
     cluster.wait_for_output(f"replace  balancer: port: {cluster.balancer_port - 1} -> {cluster.balancer_port}")
     wait_until(
-        lambda: cluster.fetch_status()["balancer_address"] == f"127.0.0.1:{cluster.balancer_port}", what="the new port"
+        lambda: cluster.status()["balancer_address"] == f"127.0.0.1:{cluster.balancer_port}", what="the new port"
     )
     assert pids(cluster) == before
 

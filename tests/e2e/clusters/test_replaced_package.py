@@ -43,14 +43,14 @@ def test__replaced_package__a_change_goes_on_and_a_restart_is_due(cluster: Clust
     cluster.write(sleeper(600))
     cluster.launch()
     cluster.prefix = ()
-    assert cluster.fetch_status()["restart_due"] is False
+    assert cluster.status()["restart_due"] is False
     before = cluster.member("Sleeper/1")["pid"]
 
     spoil(package)
     cluster.write(sleeper(601))
     assert cluster.run("apply", "--yes").returncode == 0
     assert cluster.member("Sleeper/1")["pid"] != before
-    assert cluster.fetch_status()["restart_due"] is True
+    assert cluster.status()["restart_due"] is True
     assert "restart due: " in cluster.run("status").stdout
     (remedy,) = find_restarts(cluster)
     assert f"`quaestor cluster -c {cluster.directory}`" in remedy
@@ -85,10 +85,7 @@ def test__replaced_package__a_new_tree_starts_with_parts_that_were_never_loaded(
     assert [api.get(path).status for path in ("/v1/openapi.json", "/v1/plan")] == [200, 200]
     with api.opened("GET", "/page/main.js", None) as page:
         assert page.status == 200
-    assert (
-        "Traceback"
-        not in cluster.launcher_output_path + (cluster.directory / "log" / "test" / "system.log").read_text()
-    )
+    assert "Traceback" not in cluster.output + (cluster.directory / "log" / "test" / "system.log").read_text()
 
 
 @pytest.mark.long

@@ -70,14 +70,14 @@ def test__report_load__of_a_worker() -> None:
 def test__status__as_text_and_json(sample: Cluster) -> None:
     text = sample.run("status").stdout
     assert text.startswith("cluster hello-world: 4/4 members serving, balancer on 127.0.0.1:5150")
-    members = sample.fetch_status()["members"]
+    members = sample.status()["members"]
     assert [(member["member"], member["state"], member["port"]) for member in members] == [
         (f"Worker/{number}", "serving", 5160 + number) for number in range(1, 5)
     ]
 
 
 def test__tree__shows_every_actor_in_its_place(sample: Cluster) -> None:
-    actors = {actor["name"]: actor["parent"] for actor in sample.fetch_status()["actors"]}
+    actors = {actor["name"]: actor["parent"] for actor in sample.status()["actors"]}
     assert actors == {
         "root": None,
         "agents": "root",

@@ -22,7 +22,7 @@ JOBS = """
 
 
 def jobs(cluster: Cluster) -> dict[str, int]:
-    return {member["member"]: member["pid"] for member in cluster.fetch_status()["members"]}
+    return {member["member"]: member["pid"] for member in cluster.status()["members"]}
 
 
 def test__scale__holds_until_the_configuration_is_applied(cluster: Cluster) -> None:

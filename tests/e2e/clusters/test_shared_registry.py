@@ -139,10 +139,10 @@ agents:
         cluster.launch("load-balancer", wait_for="handed out to clients")
         with discovery(cluster.balancer_port) as client:
             assert client.all() == [named.port]
-            assert cluster.fetch_status()["registry"]["state"] == "fallback"
+            assert cluster.status()["registry"]["state"] == "fallback"
             etcd.nodes[0].start()
             expect(client, [registered.port])
-            assert cluster.fetch_status()["registry"]["state"] == "following"
+            assert cluster.status()["registry"]["state"] == "following"
         assert cluster.stop() == 0
     etcd.ctl("del", "--prefix", "services/")
 

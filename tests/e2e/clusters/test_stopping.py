@@ -71,7 +71,7 @@ def test__member_that_ignores_the_signal__is_killed_at_the_deadline_with_its_chi
     cluster.launch()
     child = psutil.Process(pid_in(file))
     assert cluster.stop() == 0
-    assert "cluster stop; killed by SIGKILL" in cluster.launcher_output_path
+    assert "cluster stop; killed by SIGKILL" in cluster.output
     assert not child.is_running()
 
 
@@ -115,7 +115,7 @@ def test__supervisor_killed_while_stopping__its_members_still_stop(cluster: Clus
     cluster.launcher.terminate()
     cluster.wait_for_output("Job/1        stopping")
     os.kill(agent, signal.SIGKILL)
-    assert cluster.wait_for_exit() == 0
+    assert cluster.wait_for_end() == 0
     assert not member.is_running()
 
 

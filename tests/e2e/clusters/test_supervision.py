@@ -33,7 +33,7 @@ SHELL = """
 
 
 def pids(cluster: Cluster) -> dict[str, int]:
-    return {member["member"]: member["pid"] for member in cluster.fetch_status()["members"]}
+    return {member["member"]: member["pid"] for member in cluster.status()["members"]}
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test__too_many_restarts__agent_gives_up_and_can_be_started_by_hand(cluster: 
     extra = "intensity: 2\n    periodSeconds: 60\n    backoffInitialSeconds: 0"
     cluster.write(SHELL.format(script=script, extra=extra))
     cluster.launch(wait_for="gave up")
-    wait_until(lambda: "failed" in cluster.launcher_output_path, what="the member to be given up")
+    wait_until(lambda: "failed" in cluster.output, what="the member to be given up")
     member = cluster.member("Job/1")
     assert member["state"] == "failed"
     assert "exited with code 3; given up after 3 restarts within 60 s (limit 2)" in member["reason"]
@@ -89,11 +89,8 @@ def test__essential_agent_that_gives_up__ends_the_cluster_with_code_1(cluster: C
     extra = "essential: true\n    intensity: 1\n    backoffInitialSeconds: 0"
     cluster.write(SHELL.format(script="exit 3", extra=extra) + other)
     cluster.launch(wait_for=None)
-    assert cluster.wait_for_exit() == 1
-    assert (
-        "the essential agent Job gave up: Job/1: exited with code 3; 2 restarts within 60 s"
-        in cluster.launcher_output_path
-    )
+    assert cluster.wait_for_end() == 1
+    assert "the essential agent Job gave up: Job/1: exited with code 3; 2 restarts within 60 s" in cluster.output
     assert not cluster.relatives()
 
 
@@ -112,7 +109,7 @@ def test__strategy__decides_which_members_restart_together(cluster: Cluster, str
         return {int(name[-1]) for name in new}
 
     wait_until(lambda: changed() == replaced, what=f"{replaced} to be replaced")
-    wait_until(lambda: all(m["state"] == "serving" for m in cluster.fetch_status()["members"]), what="all to serve")
+    wait_until(lambda: all(m["state"] == "serving" for m in cluster.status()["members"]), what="all to serve")
     assert changed() == replaced
 
 
@@ -124,8 +121,8 @@ def test__significant_agent_is_done__ends_the_cluster_with_code_0(cluster: Clust
         work + SLEEPS.replace("Job", "Other").format(count=1, extra=""), cluster_extra="autoShutdown: any_significant"
     )
     cluster.launch(wait_for=None)
-    assert cluster.wait_for_exit() == 0
-    assert "auto shutdown: agent Job is done (Job/1 exited with code 0)" in cluster.launcher_output_path
+    assert cluster.wait_for_end() == 0
+    assert "auto shutdown: agent Job is done (Job/1 exited with code 0)" in cluster.output
     assert not cluster.relatives()
 
 
@@ -165,8 +162,8 @@ def test__stop_and_restart_by_hand__affect_only_the_named_members(cluster: Clust
 def test__crash_loop__backs_off(cluster: Cluster) -> None:
     cluster.write(SHELL.format(script="exit 3", extra="backoffInitialSeconds: 0.05\n    backoffJitter: 0"))
     cluster.launch(wait_for="failure 4 in a row, next try after 0.2 s")
-    assert "failure 2 in a row, next try after 0.05 s" in cluster.launcher_output_path
-    assert "failure 3 in a row, next try after 0.1 s" in cluster.launcher_output_path
+    assert "failure 2 in a row, next try after 0.05 s" in cluster.output
+    assert "failure 3 in a row, next try after 0.1 s" in cluster.output
 
 
 def test__failed_starts__reach_the_limit__only_this_member_is_given_up(cluster: Cluster) -> None:

@@ -22,7 +22,7 @@ def test__server_already_serving__is_taken_over_and_never_ended(cluster: Cluster
         assert cluster.member("Worker/2")["pid"] != worker.process.pid
         assert cluster.stop() == 0
         assert worker.process.poll() is None
-        assert "its process is not this cluster's and keeps running" in cluster.launcher_output_path
+        assert "its process is not this cluster's and keeps running" in cluster.output
 
 
 def test__server_taken_over__after_its_end_a_member_replaces_it(cluster: Cluster) -> None:
@@ -76,7 +76,7 @@ def test__launcher_is_killed__manual_commands_hold_until_an_orderly_stop(cluster
     cluster.launch()
 
     def states() -> dict[str, str]:
-        return {each["member"]: each["state"] for each in cluster.fetch_status()["members"]}
+        return {each["member"]: each["state"] for each in cluster.status()["members"]}
 
     for command in (("stop", "Job/1"), ("drain", "Job/2"), ("scale", "Job", "4")):
         assert cluster.run(*command).returncode == 0

@@ -55,7 +55,7 @@ def test__at_80_by_24__keys_command_the_selected_member(running: Cluster, tmp_pa
             window.expect(lambda text, verb=verb: f"{verb} Worker/" in text and "? y: yes" in text, "a question")
             window.press("y")
             window.expect(lambda text, done=outcome: text.splitlines()[-2].endswith(f": {done}"), outcome)
-        (name,) = {row["member"] for row in running.fetch_status()["members"] if row["state"] == "drained"}
+        (name,) = {row["member"] for row in running.status()["members"] if row["state"] == "drained"}
         window.press("Enter")
         window.expect(lambda text: f"logs -f {name}" in text and text.count("Worker serves on") == 2, "its log")
         window.press("r")
@@ -103,12 +103,12 @@ def test__ctrl_z__gives_the_terminal_back_until_fg(running: Cluster, tmp_path: P
 
 
 def test__ctrl_c__does_not_affect_the_cluster(running: Cluster) -> None:
-    pids = {member["pid"] for member in running.fetch_status()["members"]}
+    pids = {member["pid"] for member in running.status()["members"]}
     with terminal(str(QUAESTOR), "top", environment=running.environment) as shown:
         shown.expect(lambda text: "Worker/1" in text, "the first page")
         assert shown.press_ctrl_c() == 130
         assert shown.written.endswith(shown.written.rpartition("\x1b[?1049l")[2])
-    assert {member["pid"] for member in running.fetch_status()["members"]} == pids
+    assert {member["pid"] for member in running.status()["members"]} == pids
     assert running.launcher is not None
     assert running.launcher.poll() is None
 

@@ -32,7 +32,7 @@ def test__member_of_another_host__is_read_and_commanded(tmp_path: Path) -> None:
             window.expect(lambda text: text.count("here is pid") == 2, "the line of the next process")
             root = next(
                 each["pid"]
-                for each in second.fetch_status()["actors"]
+                for each in second.status()["actors"]
                 if (each["cluster_host"], each["name"]) == ("a2", "root")
             )
             os.kill(root, signal.SIGSTOP)

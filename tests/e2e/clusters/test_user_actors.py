@@ -176,7 +176,7 @@ def test__given_up__is_reported_everywhere_and_other_actors_go_on(cluster: Clust
         ask("hi")
     assert f"actor Echo: failed: {why}" in cluster.run("status").stdout
     wait_until(
-        lambda: f"actor/Echo failed {why}" in re.sub(" +", " ", cluster.launcher_output_path),
+        lambda: f"actor/Echo failed {why}" in re.sub(" +", " ", cluster.output),
         PATIENCE_S,
         "the launcher to report it",
     )
@@ -189,8 +189,8 @@ def test__given_up__essential__ends_the_cluster_with_code_1(cluster: Cluster) ->
     launch(cluster, "Echo: {class: 'support.user_actors:Echo', intensity: 0, essential: true}")
     with pytest.raises(ActorFailedError, match="crashed"):
         ask("crash")
-    assert cluster.wait_for_exit() == 1
-    assert "the essential actor Echo was given up: ValueError: too hot" in cluster.launcher_output_path
+    assert cluster.wait_for_end() == 1
+    assert "the essential actor Echo was given up: ValueError: too hot" in cluster.output
     with pytest.raises(NotRunningError):
         connect("test")
 
@@ -205,8 +205,8 @@ def test__changed_configuration__is_planned_and_carried_out(cluster: Cluster) ->
     write(cluster, changed, other, third)
     assert cluster.run("apply", "--yes").returncode == 0
     # The launcher may have noticed the change before the command.
-    wait_until(lambda: "Third: actor, added" in cluster.launcher_output_path, PATIENCE_S, "the changes to be reported")
-    changes = re.findall(r"(\w+) +(\w+): (actor, .*)", cluster.launcher_output_path)
+    wait_until(lambda: "Third: actor, added" in cluster.output, PATIENCE_S, "the changes to be reported")
+    changes = re.findall(r"(\w+) +(\w+): (actor, .*)", cluster.output)
     assert changes == [
         ("replace", "Echo", "actor, settings: greeting added"),
         ("change", "Other", "actor, essential: false -> true"),

@@ -107,14 +107,14 @@ def test__second_signal__does_not_wait_for_members_that_ignore_the_first(
     cluster.launcher.send_signal(signal_twice)
     cluster.wait_for_output("Worker/2     stopping")
     assert cluster.stop(signal_twice) == 0
-    assert "killing members at once" in cluster.launcher_output_path
+    assert "killing members at once" in cluster.output
 
 
 def test__no_ports_configured__free_ones_are_used(cluster: Cluster, tmp_path: Path) -> None:
     config = tmp_path / "quaestor.cluster.config.yml"
     config.write_text("\n".join(line for line in config.read_text().splitlines() if "ports:" not in line))
     cluster.launch()
-    ports = [member["port"] for member in cluster.fetch_status()["members"]]
+    ports = [member["port"] for member in cluster.status()["members"]]
     assert len(set(ports)) == 2
     assert free_port() not in ports
     with discovery(cluster.balancer_port) as client:
@@ -141,7 +141,7 @@ def test__stolen_balancer_port__is_reported_and_used_again_when_free(running: Cl
         THIEF,
         str(running.balancer_port),
     ]
-    members = {member["member"]: member["pid"] for member in running.fetch_status()["members"]}
+    members = {member["member"]: member["pid"] for member in running.status()["members"]}
     root = running.actor_pid("root")
     balancer = running.actor_pid("balancer")
     # The root cannot create another balancer before the port is stolen.
@@ -154,7 +154,7 @@ def test__stolen_balancer_port__is_reported_and_used_again_when_free(running: Cl
         os.kill(root, signal.SIGCONT)
 
         def reason() -> str:
-            balancer = next(actor for actor in running.fetch_status()["actors"] if actor["name"] == "balancer")
+            balancer = next(actor for actor in running.status()["actors"] if actor["name"] == "balancer")
             return str(balancer["reason"]) if balancer["state"] == "backing_off" else ""
 
         assert f"port {running.balancer_port}" in wait_until(reason, timeout_s=15, what="the balancer's reason")
@@ -162,4 +162,4 @@ def test__stolen_balancer_port__is_reported_and_used_again_when_free(running: Cl
         process.wait(10)
     with discovery(running.balancer_port) as client:
         wait_until(lambda: client.all_or_nothing() == sorted(running.worker_ports), timeout_s=15, what="the answers")
-    assert {member["member"]: member["pid"] for member in running.fetch_status()["members"]} == members
+    assert {member["member"]: member["pid"] for member in running.status()["members"]} == members

@@ -128,13 +128,11 @@ def test__steady_calls__etcd_goes_away_and_comes_back__none_is_lost_or_late(
         cluster.launch()
         with steady_calls(cluster) as steady:
             outage.begin(etcd, etcd.nodes[0])
-            wait_until(
-                lambda: cluster.fetch_status()["registry"]["state"] == "degraded", what="the outage to be noticed"
-            )
+            wait_until(lambda: cluster.status()["registry"]["state"] == "degraded", what="the outage to be noticed")
             kill_the_balancer(cluster)
             expect_client(cluster)
             outage.end(etcd)
-            wait_until(lambda: cluster.fetch_status()["registry"]["state"] == "following", what="the end of the outage")
+            wait_until(lambda: cluster.status()["registry"]["state"] == "following", what="the end of the outage")
             restart_a_member(cluster)
     assert steady.failures == []
     assert steady.late == {}

@@ -167,7 +167,7 @@ class Site:
         self.balancer = ProcessPart("balancer")
         self.balancer.pipe.send(BalancerSpec(host_name="127.0.0.1", port=0))
 
-    def submit_request(self) -> None:
+    def begin(self) -> None:
         """Start the registrar; a successor goes on with the lease."""
         self._is_told = threading.Event()
         self.registrar = self._start_registrar()
@@ -182,7 +182,7 @@ class Site:
         """Wait for the first registrations from the registrar."""
         assert self._is_told.wait(PATIENCE_S)
 
-    def update_join_request(self, *, added: Sequence[Registration] = (), removed: Sequence[Location] = ()) -> None:
+    def change(self, *, added: Sequence[Registration] = (), removed: Sequence[Location] = ()) -> None:
         """Register and deregister."""
         for location in removed:
             del self.own[location]
@@ -292,9 +292,9 @@ class World:
         began = time.monotonic()
         match cause:
             case Cause.REGISTERED:
-                site.update_join_request(added=[worker.next_registration()])
+                site.change(added=[worker.next_registration()])
             case Cause.DEREGISTERED:
-                site.update_join_request(removed=[worker.location])
+                site.change(removed=[worker.location])
             case Cause.DIED:
                 worker.die()
             case Cause.STARTED:
@@ -337,7 +337,7 @@ class World:
     def _restart(self, site: Site) -> None:
         with self.outage("the registrar is away", site=site.name):
             site.end_registrar()
-            site.submit_request()
+            site.begin()
             site.await_told()
 
 
@@ -364,7 +364,7 @@ def run_world(
             stack.callback(site.balancer.end)
         ports = [site.balancer.pipe.recv() for site in world.sites]
         for site in world.sites:
-            site.submit_request()
+            site.begin()
             stack.callback(site.end_registrar)
         for number, worker in enumerate(workers):
             world.do(number, Cause.STARTED)

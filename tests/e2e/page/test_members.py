@@ -346,9 +346,7 @@ def test__browser_with_another_clock_and_zone__shows_the_times_of_the_server(bro
         page.clock.set_system_time("2001-01-01")
         load(page)
         expect(row(page, "Reports/1").locator(".since")).to_have_text(re.compile(r"^([1-9]\d* s|\d+ min)$"))
-        line = next(
-            each for each in shop.hosts[0].launcher_output_path.splitlines() if re.search(r"Reports/1 +serving", each)
-        )
+        line = next(each for each in shop.hosts[0].output.splitlines() if re.search(r"Reports/1 +serving", each))
         expect(open_member(page, "Reports/1").locator("#events time").first).to_contain_text(line[:4])
 
 

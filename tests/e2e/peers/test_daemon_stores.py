@@ -205,5 +205,5 @@ def test__own_etcd_has_lost_its_log__the_daemon_says_so(groups: Groups) -> None:
     groups.end()
     for file in groups.folder.glob("etcd/member/wal/*.wal"):
         file.unlink()
-    groups.submit_request("shop", "b")
+    groups.begin("shop", "b")
     wait_until(lambda: "its log is gone" in str(groups.show()), what="the reason")

@@ -50,9 +50,7 @@ def ports() -> list[int]:
 def test__hosts_with_ipv6_addresses__find_together(three: list[Groups], cookie: Path) -> None:
     hosts = [f"[::1]:{port}" for port in ports()]
     members = [
-        each.submit_request(
-            "shop", f"m{number}", hosts=hosts, this_host=hosts[number], cookie_file=str(cookie), timeout_s=60
-        )
+        each.begin("shop", f"m{number}", hosts=hosts, this_host=hosts[number], cookie_file=str(cookie), timeout_s=60)
         for number, each in enumerate(three)
     ]
     for member in members:
@@ -64,7 +62,7 @@ def test__hosts_with_ipv6_addresses__find_together(three: list[Groups], cookie: 
 def test__host_with_another_cookie__is_named_as_the_reason(three: list[Groups], cookie: Path, tmp_path: Path) -> None:
     hosts = [f"localhost:{port}" for port in ports()]
     for number, file in enumerate((cookie, write_cookie(tmp_path / "other"))):
-        three[number].submit_request("shop", f"m{number}", hosts=hosts, this_host=hosts[number], cookie_file=str(file))
+        three[number].begin("shop", f"m{number}", hosts=hosts, this_host=hosts[number], cookie_file=str(file))
     text = f"{hosts[1]} has another cookie: all hosts need the same one"
     wait_until(lambda: text in trouble(three[0]), what=text)
 
@@ -73,9 +71,7 @@ def test__host_with_another_cookie__is_named_as_the_reason(three: list[Groups], 
 def test__hosts_with_other_lists__are_named_as_the_reason(three: list[Groups], cookie: Path) -> None:
     hosts = [f"localhost:{port}" for port in ports()]
     for number, named in enumerate((hosts, hosts[:2])):
-        three[number].submit_request(
-            "shop", f"m{number}", hosts=named, this_host=hosts[number], cookie_file=str(cookie)
-        )
+        three[number].begin("shop", f"m{number}", hosts=named, this_host=hosts[number], cookie_file=str(cookie))
     text = f"{hosts[1]} names other hosts ({', '.join(sorted(hosts[:2]))}): name the same ones everywhere"
     wait_until(lambda: text in trouble(three[0]), what=text)
 

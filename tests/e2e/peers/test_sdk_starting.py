@@ -27,7 +27,7 @@ def test__only_one_of_many_members_starts_the_daemon(groups: Groups) -> None:
         import sys
         from quaestor_actors.cluster.daemon_starter import DaemonStarter
         starter = DaemonStarter(sys.argv[1], needs_etcd=False)
-        starter.look()
+        starter.poll()
         print("starts it")
         input()
         starter.close()

@@ -91,9 +91,9 @@ def test__withheld_server__gets_no_calls_until_it_serves_again(service: Service,
         caller.wait_for(*service.ports)
         caller.answers.clear()
         first, *others = service.servers
-        first.update_term("Worker", NOT_SERVING)
+        first.set("Worker", NOT_SERVING)
         caller.wait_for(*(server.port for server in others))
-        first.update_term("Worker", SERVING)
+        first.set("Worker", SERVING)
         caller.wait_for(*service.ports)
         assert caller.errors == []
 
@@ -105,7 +105,7 @@ def test__balancer_that_restarts__costs_no_call_and_is_followed_again(service: S
         caller.answers.clear()
     caller.wait_for(*service.ports)
     with closing(service.balancer()):
-        service.servers[0].update_term("Worker", NOT_SERVING)
+        service.servers[0].set("Worker", NOT_SERVING)
         caller.wait_for(*service.ports[1:])
         assert caller.errors == []
 

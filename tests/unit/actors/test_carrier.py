@@ -19,7 +19,7 @@ OTHER = agent("Other", count=1, first_port=6001)
 
 
 def restarts(tree: SimpleTree) -> dict[str, int]:
-    return {each.name: each.restarts for each in tree.fetch_status().actors if each.name.startswith("agent")}
+    return {each.name: each.restarts for each in tree.status().actors if each.name.startswith("agent")}
 
 
 def reported(tree: SimpleTree) -> set[str]:
@@ -34,7 +34,7 @@ def test__exception_in_one_supervisor__restarts_that_one_alone_and_no_member(sta
     before = tree.pids
     for number in (1, 2):
         # It has no plan, which is a bug of the sender.
-        tree.send(tree.parse_address("agent/Worker"), ConfigureAgent(plan=None))  # type: ignore[arg-type]
+        tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))  # type: ignore[arg-type]
         tree.pass_time(1.0)
         assert restarts(tree) == {"agents": 0, "agent/Worker": number, "agent/Other": 0}
     assert tree.pids == before
@@ -42,7 +42,7 @@ def test__exception_in_one_supervisor__restarts_that_one_alone_and_no_member(sta
     assert set(tree.states.values()) == {"serving"}
     assert sorted(tree.discoverable) == [5001, 5002, 6001]
     assert reported(tree) == {"agent/Worker"}
-    supervisor = next(each for each in tree.fetch_status().actors if each.name == "agent/Worker")
+    supervisor = next(each for each in tree.status().actors if each.name == "agent/Worker")
     assert "'NoneType' object has no attribute" in supervisor.reason
     tree.processes.exit(tree.member("Worker/1"))
     tree.pass_time(5.0)

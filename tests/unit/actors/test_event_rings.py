@@ -148,7 +148,7 @@ def test__status__shows_the_recent_restarts_and_their_limit(start: Start) -> Non
     tree = start(agent(restart=RestartSpec(intensity=Intensity(limit=7, period_s=60.0))))
     tree.processes.exit(tree.member("Worker/1"))
     tree.settle()
-    (shown,) = tree.fetch_status().agents
+    (shown,) = tree.status().agents
     assert (shown.restart_limit, shown.restart_period_s, len(shown.recent_restarts)) == (7, 60.0, 1)
     assert shown.recent_restarts[0] == pytest.approx(tree.shown("Worker/1").since)
 

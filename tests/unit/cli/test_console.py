@@ -178,7 +178,7 @@ def read(_directory):
     {crash}
 
 log_errors_as_json(sys.stderr)
-ConfigurationReader(read, None).result()
+ConfigurationReader(read, None).wait_for_result()
 """
 
 

@@ -134,7 +134,7 @@ def test__success__is_0(nowhere: Cluster, server: TinyServer) -> None:
 
 
 def test__not_healthy__is_3_only_for_verbs_that_check_health(server: TinyServer) -> None:
-    server.update_term("Worker", NOT_SERVING)
+    server.set("Worker", NOT_SERVING)
     assert quaestor("health", f"127.0.0.1:{server.port}", "Worker").code == ExitCode.NOT_HEALTHY
     assert [verb for verb, codes in documented().items() if ExitCode.NOT_HEALTHY in codes] == ["health", "doctor"]
 

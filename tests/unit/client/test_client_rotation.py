@@ -151,7 +151,7 @@ def test__errors__are_failed_calls_and_can_be_pickled(error: ClientError) -> Non
     again = pickle.loads(pickle.dumps(error))  # noqa: S301 - our own
     assert type(again) is type(error)
     assert str(again) == str(error) == error.details()
-    assert vars(again)["_facts"] == vars(error)["_facts"]
+    assert vars(again)["_pickle_arguments"] == vars(error)["_pickle_arguments"]
     assert error.code() in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED}
     assert isinstance(error, grpc.RpcError)
 

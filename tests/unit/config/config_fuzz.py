@@ -94,7 +94,7 @@ def alone() -> Iterator[None]:
         patch.setattr(socket, "getaddrinfo", unknown)
         patch.setattr(balancer_reader.subprocess, "run", untried)
         for reader in (managed_etcd, hosts):
-            patch.setattr(reader, "local_addresses", lambda: ("10.0.0.1", "127.0.0.1"))
+            patch.setattr(reader, "list_local_addresses", lambda: ("10.0.0.1", "127.0.0.1"))
         yield
 
 

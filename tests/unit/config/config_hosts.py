@@ -20,7 +20,7 @@ ETCD = "- {agentType: KeyValueStore, processCount: 0, hosts: [a1]}\n"
 def be(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
     """Give this machine these addresses."""
     for reader in (hosts, managed_etcd):
-        monkeypatch.setattr(reader, "local_addresses", lambda: (*addresses, "127.0.0.1"))
+        monkeypatch.setattr(reader, "list_local_addresses", lambda: (*addresses, "127.0.0.1"))
 
 
 def load(

@@ -19,11 +19,11 @@ import os, shutil, subprocess, sys
 from pathlib import Path
 from quaestor_actors.util import running_code
 
-package = Path(running_code.DIRECTORY)
+package = Path(running_code.PACKAGE_DIRECTORY)
 assert str(package) == sys.argv[1]
-running_code._ON_DISK = sys.argv[2]
-running_code.keep()
-assert running_code.build_command("quaestor_actors.one.program")[-2] == "-m"
+running_code._TEMP_DIRECTORY_ON_DISK = sys.argv[2]
+running_code.keep_package_copy()
+assert running_code.build_module_command("quaestor_actors.one.program")[-2] == "-m"
 
 same = package / "one" / "changed.py"
 same.write_text(same.read_text())
@@ -39,7 +39,8 @@ if os.fork() == 0:
     # As in an actor.
     os.closerange(3, 1000)
     from quaestor_actors.one.deeper import removed
-    output = subprocess.check_output([*running_code.build_command("quaestor_actors.one.program"), "word"], text=True)
+    program = running_code.build_module_command("quaestor_actors.one.program")
+    output = subprocess.check_output([*program, "word"], text=True)
     print(changed.VERSION, removed.VERSION, running_code.read_files("one/deeper")["page.js"], output, flush=True)
     os._exit(0)
 os.wait()

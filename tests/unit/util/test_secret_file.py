@@ -19,7 +19,7 @@ from quaestor_actors.util import secret_file
 from quaestor_actors.util.certificate_times import read_validity
 from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, read_secret_file
 
-KINDS = ("PRIVATE", "COOKIE", "REPLACED", "ENV_FILE", "PASSWORD", "PASSWORD_IN_USE", "PRIVATE_KEY")
+KINDS = ("PRIVATE", "COOKIE", "REPLACED_FILE", "ENV_FILE", "PASSWORD", "PASSWORD_IN_USE", "PRIVATE_KEY")
 OTHER = 54321
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
 
@@ -36,7 +36,7 @@ def judge(path: Path | str) -> str:
     letters = ""
     for kind in KINDS:
         try:
-            read = read_secret_file(path, getattr(secret_file, kind))
+            read = read_secret_file(path, getattr(secret_file, f"{kind}_RULES"))
         except RefusedFileError:
             letters += "R"
         else:

@@ -85,27 +85,27 @@ class AgentMachine(TreeRules):
         self.start(spec, seed)
 
     @property
-    def warnings(self) -> Path:
+    def notes(self) -> Path:
         return self.folder / "agents" / "Worker.json"
 
     # The state file
 
-    @precondition(lambda self: self.warnings.exists())
+    @precondition(lambda self: self.notes.exists())
     @rule()
     def state_file_is_copied(self) -> None:
-        self.copies.append(self.warnings.read_bytes())
+        self.copies.append(self.notes.read_bytes())
 
-    @precondition(lambda self: SUPERVISOR in self.actors and self.warnings.exists())
+    @precondition(lambda self: SUPERVISOR in self.actors and self.notes.exists())
     @rule(keeps=st.floats(0, 1), age=st.integers(0, 4), data=st.data(), ends=st.booleans())
     def state_file_is_damaged(self, keeps: float, age: int, data: st.DataObject, ends: bool) -> None:  # noqa: FBT001 - by name
         self.tree.kill(SUPERVISOR)
         if 0 < age <= len(self.copies):
-            self.warnings.write_bytes(self.copies[-age])
-        elif self.warnings.exists():
-            os.truncate(self.warnings, int(self.warnings.stat().st_size * keeps))
+            self.notes.write_bytes(self.copies[-age])
+        elif self.notes.exists():
+            os.truncate(self.notes, int(self.notes.stat().st_size * keeps))
         if ends and (process := self.some_member(data)):
             self.tree.processes.exit(process, 1)
-        self.tree.bystander.sees_loss_of_notes(str(self.warnings))
+        self.tree.bystander.sees_loss_of_notes(str(self.notes))
         self.stopped.clear()
         self.drained.clear()
         self.settle()
@@ -188,7 +188,7 @@ class AgentMachine(TreeRules):
     @rule(spec=clusters())
     def configuration_changes(self, spec: ClusterSpec) -> None:
         self.reload(spec)
-        self.drained &= {each.member for each in self.tree.fetch_status().members}
+        self.drained &= {each.member for each in self.tree.status().members}
 
     @rule(late_s=st.sampled_from([-0.01, 0.0, 0.5]))
     def time_passes_to_the_next_deadline(self, late_s: float) -> None:

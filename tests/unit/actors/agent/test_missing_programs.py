@@ -63,7 +63,7 @@ def test__changed_program_that_is_missing__what_runs_goes_on__and_says_why(start
     shown = tree.shown("Worker/1")
     assert shown.reason == f"cluster start; not replaced yet, because {MISSING}"
     assert shown.host == "localhost"
-    assert tree.fetch_status().agents[0].to_replace == ("Worker/1", "Worker/2")
+    assert tree.status().agents[0].to_replace == ("Worker/1", "Worker/2")
     tree.processes.crash(tree.member("Web/1"))
     tree.settle()
     assert tree.shown("Web/1").state == "serving", "what it depends on still serves"

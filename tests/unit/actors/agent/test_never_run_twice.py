@@ -18,7 +18,7 @@ DB = agent("Db", count=1, ports=(), never_run_twice=True)
 
 
 def change(tree: SimpleTree) -> None:
-    TreeChanges(tree).choose_start_spec(replace(tree.spec.agents[0], arguments="v2"))
+    TreeChanges(tree).begin(replace(tree.spec.agents[0], arguments="v2"))
 
 
 def recycle(tree: SimpleTree) -> None:
@@ -77,7 +77,7 @@ def test__renamed__waits_for_the_children_of_the_previous_agent(start: Start) ->
     tree = start(DB)
     child = tree.processes.fork(tree.member("Db/1"), leaves_group=True)
     child.ignores.add(signal.SIGTERM)
-    TreeChanges(tree).choose_start_spec(replace(DB, agent_type="Store"))
+    TreeChanges(tree).begin(replace(DB, agent_type="Store"))
     assert (child.is_alive, len(tree.spawned)) == (True, 1)
     tree.pass_time(4.0)
     assert (child.is_alive, list(tree.members)) == (False, ["Store/1"])
@@ -86,7 +86,7 @@ def test__renamed__waits_for_the_children_of_the_previous_agent(start: Start) ->
 def test__change_that_adds_the_key_is_rolled_back__starts_no_successor(start: Start) -> None:
     tree = start(replace(DB, never_run_twice=False))
     changes = TreeChanges(tree)
-    changes.choose_start_spec(replace(DB, arguments="v2"))
+    changes.begin(replace(DB, arguments="v2"))
     tree.member("Db/1").ignores.add(signal.SIGTERM)
     changes.roll_back()
     assert len(tree.members["Db/1"]) == 1
@@ -96,6 +96,6 @@ def test__change_that_adds_the_key_is_rolled_back__starts_no_successor(start: St
 
 def test__change_that_removes_the_key__starts_no_successor(start: Start) -> None:
     tree = start(DB)
-    plan = TreeChanges(tree).choose_start_spec(replace(DB, arguments="v2", never_run_twice=False))
+    plan = TreeChanges(tree).begin(replace(DB, arguments="v2", never_run_twice=False))
     assert [each.is_alive for each in tree.spawned] == [False, True]
     assert [action.has_gap for action in plan.actions if action.verb == "replace"] == [True]

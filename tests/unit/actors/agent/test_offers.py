@@ -77,7 +77,7 @@ def test__rolling_restart__fails_with_the_reason_of_the_balancer(begin: Start, s
     withhold_new(tree)
     tree.command(MemberCommand.RESTART_ROLLING, "Web")
     tree.pass_time(MIN_OFFER_TIMEOUT_S + 2)
-    (aborted,) = (each.aborted for each in tree.fetch_status().agents if each.aborted)
+    (aborted,) = (each.aborted for each in tree.status().agents if each.aborted)
     assert "not offered within 10 s: balancer/2 " in aborted
     assert aborted.endswith("its request capacity is 0; Web/2 not restarted")
     assert (len(alive(tree)), len(old & alive(tree))) == (2, kept)

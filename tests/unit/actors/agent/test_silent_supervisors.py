@@ -124,7 +124,7 @@ def test__supervisor_that_keeps_crashing__is_an_incident_of_its_agent_alone(star
     people = People(tree)
     with monkeypatch.context() as patch:
         patch.delattr(AgentSupervisor, "_start_agent")
-        tree.send(tree.parse_address("agent/Worker"), ConfigureAgent(plan=None))
+        tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))
         tree.pass_time(120.0)
         assert tree.states == {"Worker/1": "unknown", "Other/1": "serving"}
         (message,) = people.messages

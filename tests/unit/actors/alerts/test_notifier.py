@@ -198,4 +198,4 @@ def test__changed_receivers__go_on_with_what_they_know(start: Start) -> None:
     assert people.heard == ["trigger: Worker/1 was given up"] * 2
     tree.reload(replace(tree.spec, notify=()))
     tree.pass_time(10.0)
-    assert "notifier" not in {actor.name for actor in tree.fetch_status().actors}
+    assert "notifier" not in {actor.name for actor in tree.status().actors}

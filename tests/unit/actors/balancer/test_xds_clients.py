@@ -52,7 +52,7 @@ def test__clients_of_all_balancers__are_listed_with_rejections_first(tree: Simpl
     assert found == [("3", ()), ("1", ()), ("2", ()), ("4", ("Wroker",))]
     assert reply.clients[2].services == (WILDCARD,)
     assert (reply.clients[0].rejections[0].resource, reply.left_out) == ("Worker", 0)
-    assert tree.fetch_status().xds_address == "localhost:18000"
+    assert tree.status().xds_address == "localhost:18000"
 
 
 def test__service_or_address__only_its_clients(tree: SimpleTree) -> None:
@@ -109,4 +109,4 @@ def test__rejection__is_one_event_of_its_service(tree: SimpleTree) -> None:
 
 def test__no_balancer_or_no_xds__no_clients(start: Start) -> None:
     tree = start(agent())
-    assert (listed(tree).clients, tree.fetch_status().xds_address) == ((), None)
+    assert (listed(tree).clients, tree.status().xds_address) == ((), None)

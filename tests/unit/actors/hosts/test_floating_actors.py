@@ -55,7 +55,7 @@ def check(tree: SimpleTree) -> None:
     """Check that all members run here under claims."""
     assert tree.states == {"Cron/1": "serving", "Cron/2": "serving", "Worker/1": "serving"}
     assert claims(tree).keys() == {ONE, TWO}
-    view = tree.fetch_status().coordination
+    view = tree.status().coordination
     assert view is not None
     assert (view.coordinator, view.hosts, view.trouble) == ("a1", ("a1",), "")
     assert [(place.member, place.host, place.claimed_by) for place in view.places] == [
@@ -134,7 +134,7 @@ def test__store_that_does_not_answer__floating_members_end_before_the_lease_and_
         assert tree.members.keys() == {"Cron/1", "Cron/2", "Worker/1"}
         tree.pass_time(1.2)
         assert tree.members.keys() == {"Worker/1"}
-        view = tree.fetch_status().coordination
+        view = tree.status().coordination
         assert view is not None
         assert (view.trouble, view.coordinator) == ("no answer", "")
     tree.pass_time(30.0)
@@ -242,5 +242,5 @@ def test__actor_that_keeps_crashing__its_lease_ends_and_the_first_that_works_has
 
 def test__floating_members__are_neither_to_add_nor_to_remove(begin: Start) -> None:
     """`apply` waits for such members, and the configuration does not say which ones run here."""
-    shown = begin().fetch_status()
+    shown = begin().status()
     assert (len(shown.members), shown.to_add, shown.to_remove) == (3, (), ())

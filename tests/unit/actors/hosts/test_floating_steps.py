@@ -130,18 +130,18 @@ def test__next_start__takes_the_success(site: Site) -> None:
 
 
 def test__change__runs_it_first__and_a_rollback_does_not(site: Site) -> None:
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     assert site.starts == (2, 1)
     site.end_here(0)
     site.changes.commit()
-    site.changes.choose_start_spec(*release("v1"), goes_back=True)
+    site.changes.begin(*release("v1"), goes_back=True)
     site.changes.commit()
     assert (site.starts, site.runs) == ((2, 3), [("v1", "a1", SUCCEEDED), ("v2", "a1", SUCCEEDED)])
 
 
 def test__change__waits_for_the_other_host_and_takes_its_success(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.tree.pass_time(20.0)
     assert site.starts == (1, 1)
     assert site.tree.shown(STEP).reason.endswith("waits for the run on a2")
@@ -152,19 +152,19 @@ def test__change__waits_for_the_other_host_and_takes_its_success(site: Site) -> 
 
 def test__failure_on_the_other_host__fails_the_change__and_the_next_one_runs_it(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.end_there(FAILED, "no such column; exited with code 1")
     assert site.changes.verdict is not None
     assert site.changes.verdict.error == f"{STEP}: failed on a2: no such column; exited with code 1"
     site.changes.roll_back()
     assert site.starts == (1, 1)
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     assert site.starts == (2, 1)
 
 
 @pytest.mark.parametrize("cause", ["exit code", "time limit"])
 def test__failure_here__is_in_etcd__and_nothing_runs_again(site: Site, cause: str) -> None:
-    site.changes.choose_start_spec(*release("v2", max_run_s=5.0))
+    site.changes.begin(*release("v2", max_run_s=5.0))
     if cause == "exit code":
         site.end_here(3)
     site.tree.pass_time(5.0)
@@ -175,7 +175,7 @@ def test__failure_here__is_in_etcd__and_nothing_runs_again(site: Site, cause: st
 
 def test__other_host_is_lost_in_its_run__this_one_runs_it_after_the_lease(site: Site) -> None:
     site.begin_there("v2", ttl_s=10.0)
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.tree.pass_time(8.0)
     assert site.starts == (1, 1)
     site.tree.pass_time(3.0)
@@ -184,7 +184,7 @@ def test__other_host_is_lost_in_its_run__this_one_runs_it_after_the_lease(site: 
 
 def test__wait__ends_at_the_time_limit(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.choose_start_spec(*release("v2", max_run_s=5.0))
+    site.changes.begin(*release("v2", max_run_s=5.0))
     site.tree.pass_time(5.0)
     assert site.changes.verdict is not None
     assert site.changes.verdict.error.endswith("maxRunSeconds (5 s); not started while it waits for the run on a2")
@@ -192,24 +192,24 @@ def test__wait__ends_at_the_time_limit(site: Site) -> None:
 
 def test__abort_while_it_waits__nothing_runs_when_the_claim_is_free(site: Site) -> None:
     site.begin_there("v2")
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.changes.roll_back()
     site.end_there(STOPPED)
     assert (site.starts, site.read(CLAIM), site.tree.shown(STEP).completed) == ((1, 1), None, True)
 
 
 def test__abort_while_it_runs__the_run_keeps_its_claim_and_its_success_counts(site: Site) -> None:
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.changes.roll_back()
     assert site.read(CLAIM) == "a1"
     site.end_here(0)
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.changes.commit()
     assert site.starts == (2, 2)
 
 
 def test__lease_is_lost_in_a_run__it_is_killed__and_no_failure_is_in_etcd(site: Site) -> None:
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     store, loop = site.tree.world.store, site.tree.world.loop
     loop.run_until_complete(store.revoke(loop.run_until_complete(store.range(CLAIM)).entries[0].lease))
     site.tree.pass_time(3.0)
@@ -229,7 +229,7 @@ def test__operator__runs_it_again__and_a_stopped_run_is_no_failure(site: Site) -
 @pytest.mark.parametrize("name", ["coordinator", "agent/Migrate"])
 def test__actor_is_killed_while_it_waits__it_goes_on_waiting(site: Site, name: str) -> None:
     site.begin_there("v2")
-    site.changes.choose_start_spec(*release("v2"))
+    site.changes.begin(*release("v2"))
     site.tree.kill(name)
     site.tree.pass_time(3.0)
     site.end_there(SUCCEEDED)
@@ -256,7 +256,7 @@ def test__ordinary_floating_agent_becomes_a_step__it_runs_once(start: Start, ver
     tree.pass_time(2.0)
     site = Site(tree, TreeChanges(tree))
     site.end_here(0)
-    site.changes.choose_start_spec(*release(version))
+    site.changes.begin(*release(version))
     site.end_here(0)
     site.changes.commit()
     assert (site.starts, site.runs) == ((2, 1), [(version, "a1", SUCCEEDED)])

@@ -94,20 +94,20 @@ class RegistryStory:
         self.system = system
         self.registry = system.create_actor(RegistryActor)
         identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
-        self.send_queued(StartRegistry(identity=identity, awaited_owners=frozenset(), directory=folder))
+        self.send(StartRegistry(identity=identity, awaited_owners=frozenset(), directory=folder))
 
-    def send_queued(self, message: object) -> None:
+    def send(self, message: object) -> None:
         self.system.send(self.registry, message)
         pass_time(self.system, 0.0)
 
     def owners(self) -> dict[int, str]:
         """Return the owner of each registered port."""
         pass_time(self.system, 0.0)
-        self.add_request()
+        self.ask()
         return {each.port: each.owner for each in self.replies[-1].registrations}
 
-    def add_request(self) -> None:
-        self.send_queued(ListRegistrations(request_id="1", reply_to=self.system._base.actorRegistry[EXTERNAL].address))
+    def ask(self) -> None:
+        self.send(ListRegistrations(request_id="1", reply_to=self.system._base.actorRegistry[EXTERNAL].address))
 
     @property
     def replies(self) -> list[RegistryReply]:
@@ -138,12 +138,10 @@ def test__services_of_groups__are_registered_as_the_daemon_lists_them(story: Reg
 
 
 def test__service_of_an_agent__is_not_taken_twice(story: RegistryStory, daemon: FakeDaemon) -> None:
-    story.send_queued(
-        AnnounceRegistrations(owner="Worker", epoch=1, registrations=(replace(at(1, 1), is_local=False),))
-    )
+    story.send(AnnounceRegistrations(owner="Worker", epoch=1, registrations=(replace(at(1, 1), is_local=False),)))
     begin(daemon, 1, 2)
     assert story.owners() == {1: "Worker of hello", 2: "shop/2"}
-    story.send_queued(AnnounceRegistrations(owner="Worker", epoch=1, registrations=()))
+    story.send(AnnounceRegistrations(owner="Worker", epoch=1, registrations=()))
     assert story.owners() == {1: "shop/1", 2: "shop/2"}
 
 
@@ -186,7 +184,7 @@ def test__next_registry__awaits_the_list_before_followers_get_a_view(
 ) -> None:
     daemon.socket.touch()
     story = RegistryStory(system, tmp_path)
-    story.add_request()
+    story.ask()
     assert story.replies == []
     daemon.lists(1)
     pass_time(system, 0.0)

@@ -17,7 +17,7 @@ STORE = StoreSpec(endpoints=(("etcd", 2379),))
 
 
 def shown(tree: SimpleTree) -> dict[str, ActorView]:
-    return {each.name: each for each in tree.fetch_status().actors}
+    return {each.name: each for each in tree.status().actors}
 
 
 def is_beside_agents(tree: SimpleTree) -> bool:
@@ -47,7 +47,7 @@ def test__exception_in_the_registry__it_alone_is_replaced_and_clients_notice_not
     tree = start(agent())
     before = tree.discoverable
     broken = AnnounceRegistrations(owner="Worker", epoch=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
-    tree.send(tree.parse_address("registry"), broken)
+    tree.send(tree.address_of("registry"), broken)
     while tree.step():
         assert tree.discoverable == before
     tree.pass_time(1.0)

@@ -195,7 +195,7 @@ def test__location_without_usable_load__is_not_ranked_and_has_the_reason(start: 
 def test__service_that_is_not_monitored__is_offered_without_a_rank(start: Start) -> None:
     running = start()
     with TinyServer(report_load=load_response) as server:
-        server.update_term("Other", SERVING)
+        server.set("Other", SERVING)
         other = registration(server.port, service="Other")
         running.register(other)
         running.expect_offered(other)

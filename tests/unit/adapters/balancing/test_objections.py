@@ -83,10 +83,10 @@ def test__last_location_hands_its_port_over__it_stays_offered(running: RunningBa
         with TinyServer(old.port, report_load=lambda: load_response(capacity=7)) as successor:
             # As a server of the SDK does. Both sockets are in this process, and the second one is the successor's.
             shared_port.route_to_successor(old.port)
-            old.update_term("Worker", NOT_SERVING)
+            old.set("Worker", NOT_SERVING)
             wait_until(lambda: (now := running.status_of(location)) and now.report and now.report.request_capacity == 7)
             assert not [each for each in running.heard.items if isinstance(each, LocationWithheld)]
-            successor.update_term("Worker", NOT_SERVING)
+            successor.set("Worker", NOT_SERVING)
             assert "NOT_SERVING" in running.expect_withheld(location)
 
 

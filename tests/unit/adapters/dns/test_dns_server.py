@@ -78,7 +78,7 @@ def test__grpc_servers__the_least_loaded_is_first_and_those_that_do_not_serve_ar
             found = asked.ports("Worker", by_tcp=by_tcp)
             assert found[0] == idle.port
             assert sorted(found) == sorted(each.port for each in (busy, idle, without_load))
-        idle.update_term("Worker", 2)
+        idle.set("Worker", 2)
         asked.running.expect_withheld(servers[1])
         assert idle.port not in asked.ports("Worker")
 
@@ -122,7 +122,7 @@ class _WebServer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc_h
 def test__a_grpc_server_that_does_not_serve__dns_does_not_name_it(start: Start) -> None:
     asked = start()
     with TinyServer() as server:
-        server.update_term("Worker", 2)
+        server.set("Worker", 2)
         one = registration(server.port)
         asked.running.register(one)
         assert "NOT_SERVING" in asked.running.expect_withheld(one)

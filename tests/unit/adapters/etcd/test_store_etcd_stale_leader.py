@@ -58,7 +58,7 @@ class Holder:
         self.store, self.key = store, key
         self.asked_at = self.held_until = 0.0
 
-    async def submit_request(self, ttl_s: float) -> int:
+    async def begin(self, ttl_s: float) -> int:
         self.lease = (await self.store.grant(ttl_s)).lease
         return await self.store.put(self.key, "", lease=self.lease)
 
@@ -88,8 +88,8 @@ async def test__leader_with_a_hanging_disk__keeps_no_lease_alive_and_is_left_in_
             open_etcd(cluster.spec(endpoints=others)) as truth,
         ):
             alone, well = Holder(its_own, "alone"), Holder(anybodys, "well")
-            begun = await alone.submit_request(SHORT_S)
-            await well.submit_request(LONG_S)
+            begun = await alone.begin(SHORT_S)
+            await well.begin(LONG_S)
             disks[leader].hang()
             keeping = [asyncio.create_task(holder.keep()) for holder in (alone, well)]
             # A leader needs its disk only when there is something to write.

@@ -78,9 +78,9 @@ def test__status_changes__are_pushed(start_watching: WatchingFactory) -> None:
     with TinyServer() as server:
         watching.add("one", server.port, "Worker")
         watching.expect(Health.SERVING)
-        server.update_term("Worker", NOT_SERVING)
+        server.set("Worker", NOT_SERVING)
         assert watching.expect(Health.NOT_SERVING).detail == 'service "Worker" says NOT_SERVING'
-        server.update_term("Worker", SERVING)
+        server.set("Worker", SERVING)
         watching.expect(Health.SERVING)
 
 
@@ -94,12 +94,12 @@ def test__unknown_service__is_not_serving_with_that_detail(start_watching: Watch
 def test__two_services__all_must_serve(start_watching: WatchingFactory) -> None:
     watching = start_watching()
     with TinyServer() as server:
-        server.update_term("Other", NOT_SERVING)
+        server.set("Other", NOT_SERVING)
         watching.add("one", server.port, "Worker", "Other")
         report = watching.expect(Health.NOT_SERVING)
         assert [service.health for service in report.services] == [Health.SERVING, Health.NOT_SERVING]
         assert report.detail == 'service "Other" says NOT_SERVING'
-        server.update_term("Other", SERVING)
+        server.set("Other", SERVING)
         watching.expect(Health.SERVING)
 
 
@@ -111,7 +111,7 @@ def test__server_without_watch__is_polled_by_check(start_watching: WatchingFacto
         watching.add("other", server.port, "Nobody")
         watching.expect(Health.SERVING)
         assert watching.expect(Health.NOT_SERVING, "other").detail == 'service "Nobody" is unknown to the server'
-        server.update_term("Worker", NOT_SERVING)
+        server.set("Worker", NOT_SERVING)
         watching.expect(Health.NOT_SERVING)
 
 
@@ -192,7 +192,7 @@ def test__removed_target__is_reported_no_more(start_watching: WatchingFactory) -
         watching.expect(Health.SERVING, "other")
         watching.remove("one")
         watching.heard.clear()
-        server.update_term("Worker", NOT_SERVING)
+        server.set("Worker", NOT_SERVING)
         watching.expect(Health.NOT_SERVING, "other")
         assert {report.key for report in watching.heard.items} == {"other"}
 
@@ -216,7 +216,7 @@ def test__removed_while_its_loss_is_reported__its_task_ends(start_watching: Watc
 def test__same_key_again__replaces_the_target(start_watching: WatchingFactory) -> None:
     watching = start_watching()
     with TinyServer() as first, TinyServer() as second:
-        second.update_term("Worker", NOT_SERVING)
+        second.set("Worker", NOT_SERVING)
         watching.add("one", first.port, "Worker")
         watching.expect(Health.SERVING)
         watching.add("one", second.port, "Worker")

@@ -101,12 +101,12 @@ def many(count: int) -> dict[str, str]:
 
 def test__services_of_one_server__share_a_connection_but_not_their_health(watching: Watching) -> None:
     with TinyServer() as server:
-        server.update_term("Other", NOT_SERVING)
+        server.set("Other", NOT_SERVING)
         watching.add(server.port, one="Worker", other="Other")
         watching.expect(Health.SERVING, "one")
         watching.expect(Health.NOT_SERVING, "other")
-        server.update_term("Worker", NOT_SERVING)
-        server.update_term("Other", SERVING)
+        server.set("Worker", NOT_SERVING)
+        server.set("Other", SERVING)
         watching.expect(Health.NOT_SERVING, "one")
         watching.expect(Health.SERVING, "other")
         assert connections(server.port) == 1
@@ -125,11 +125,11 @@ def test__one_target_is_removed__the_others_stay_and_the_last_one_closes_the_con
     watching: Watching,
 ) -> None:
     with TinyServer() as server:
-        server.update_term("Other", SERVING)
+        server.set("Other", SERVING)
         watching.add(server.port, one="Worker", other="Other")
         watching.expect(Health.SERVING, "one", "other")
         watching.remove("one")
-        server.update_term("Other", NOT_SERVING)
+        server.set("Other", NOT_SERVING)
         watching.expect(Health.NOT_SERVING, "other")
         assert connections(server.port) == 1
         watching.remove("other")
@@ -138,7 +138,7 @@ def test__one_target_is_removed__the_others_stay_and_the_last_one_closes_the_con
 
 def test__new_target_after_a_removal__gets_a_new_connection(watching: Watching) -> None:
     with TinyServer() as server:
-        server.update_term("Other", SERVING)
+        server.set("Other", SERVING)
         watching.add(server.port, one="Worker", other="Other")
         watching.expect(Health.SERVING, "one", "other")
         # Like after another process has taken over the port, while the old one still serves its open connections.
@@ -149,12 +149,12 @@ def test__new_target_after_a_removal__gets_a_new_connection(watching: Watching) 
 def test__server_is_lost_and_comes_back__all_targets_are_reported_over_one_connection(watching: Watching) -> None:
     with reserved_port() as port:
         with TinyServer(port) as server:
-            server.update_term("Other", SERVING)
+            server.set("Other", SERVING)
             watching.add(port, one="Worker", other="Other")
             watching.expect(Health.SERVING, "one", "other")
         watching.expect(Health.UNREACHABLE, "one", "other")
         with TinyServer(port) as server:
-            server.update_term("Other", NOT_SERVING)
+            server.set("Other", NOT_SERVING)
             watching.expect(Health.SERVING, "one")
             watching.expect(Health.NOT_SERVING, "other")
             expect_connections(1, port)
@@ -168,7 +168,7 @@ def test__same_service_for_another_key__gets_the_known_health(watching: Watching
         watching.expect(Health.SERVING, "same")
         assert connections(server.port) == 1
         watching.remove("one")
-        server.update_term("Worker", NOT_SERVING)
+        server.set("Worker", NOT_SERVING)
         watching.expect(Health.NOT_SERVING, "same")
 
 
@@ -184,11 +184,11 @@ def test__new_target_at_a_lost_server__connects_at_once(watching: Watching) -> N
 
 def test__polled_services__change_one_by_one(asking: Watching) -> None:
     with TinyServer(has_watch=False) as server:
-        server.update_term("Other", SERVING)
+        server.set("Other", SERVING)
         asking.add(server.port, one="Worker", other="Other")
         asking.expect(Health.SERVING, "one", "other")
         asking.remove("one")
-        server.update_term("Other", NOT_SERVING)
+        server.set("Other", NOT_SERVING)
         asking.expect(Health.NOT_SERVING, "other")
         assert connections(server.port) == 1
 

@@ -33,7 +33,7 @@ def balancer(first_pause_s: float, *, has_dns: bool = False) -> Iterator[Running
         patch.setattr(grpc_health, "MIN_RECONNECT_DELAY_S", 0.005)
         patch.setattr(location_watch, "TCP_CHECK_INTERVAL_S", 0.001)
         for module in (grpc_health, location_watch):
-            patch.setattr(module, "GRPC_PAUSES_S", (first_pause_s, 600.0))
+            patch.setattr(module, "GRPC_RETRY_DELAYS_S", (first_pause_s, 600.0))
         with closing(RunningBalancer(dns=DnsSpec(port=free_port()) if has_dns else None)) as running:
             yield running
 

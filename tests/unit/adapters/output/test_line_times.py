@@ -31,7 +31,7 @@ class Story:
         for module in (write_times, line_times):
             monkeypatch.setattr(module, "time", SimpleNamespace(time=lambda: self.now))
             monkeypatch.setattr(module, "boot_clock", lambda: self.since_boot)
-            monkeypatch.setattr(module, "this_boot", lambda: self.boot.ljust(16))
+            monkeypatch.setattr(module, "read_boot_id_prefix", lambda: self.boot.ljust(16))
         self.starts()
 
     def starts(self) -> None:

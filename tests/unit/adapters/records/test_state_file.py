@@ -43,8 +43,8 @@ GROUPS = st.builds(
     members=st.lists(MEMBERS, max_size=4),
     phase=st.sampled_from(AgentPhase),
     reason=st.text(max_size=20),
-    restarts=st.lists(TIMES, max_size=3).map(tuple),
-    held=st.frozensets(st.sampled_from(["Worker/1", "Worker/2"])),
+    restart_times=st.lists(TIMES, max_size=3).map(tuple),
+    held_members=st.frozensets(st.sampled_from(["Worker/1", "Worker/2"])),
     rollout=st.builds(
         Rollout,
         reason=st.text(max_size=20),
@@ -52,7 +52,9 @@ GROUPS = st.builds(
         abort_reason=st.text(max_size=20),
         number=st.integers(0, 9),
     ),
-    retired=st.dictionaries(st.sampled_from(["Worker/1", "Worker/2"]), st.integers(0, 9)).map(MappingProxyType),
+    retired_incarnations=st.dictionaries(st.sampled_from(["Worker/1", "Worker/2"]), st.integers(0, 9)).map(
+        MappingProxyType
+    ),
 )
 FIELDS_OF_VERSION_0_1_0 = """
 member_id state reason since incarnation retired process port foreign fingerprint configured wanted planned forced

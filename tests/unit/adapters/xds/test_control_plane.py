@@ -60,9 +60,9 @@ def test__client__follows_the_health_of_members(start: Start, servers: list[Tiny
         # The addresses of members take a moment longer.
         assert client.ports() == {"None": set()}
         assert client.ports() == {"Worker": {first.port, second.port}}
-        first.update_term("Worker", NOT_SERVING)
+        first.set("Worker", NOT_SERVING)
         assert client.ports() == {"Worker": {second.port}}
-        first.update_term("Worker", SERVING)
+        first.set("Worker", SERVING)
         assert client.ports() == {"Worker": {first.port, second.port}}
         balancer.register()
         assert client.ports() == {"Worker": set()}

@@ -35,7 +35,7 @@ def test__serving__exits_0(server: TinyServer) -> None:
 
 
 def test__not_serving__exits_3(server: TinyServer) -> None:
-    server.update_term("Worker", NOT_SERVING)
+    server.set("Worker", NOT_SERVING)
     answer = quaestor("health", f"127.0.0.1:{server.port}", "Worker")
     assert (answer.code, status(answer), answer.err) == (3, "NOT_SERVING", "")
 

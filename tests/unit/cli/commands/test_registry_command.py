@@ -53,7 +53,7 @@ def test__list__asks_each_service_whether_it_serves(unconfigured: Cluster, etcd:
         TinyServer(credentials=credentials) as encrypted,
         reserved_port() as unused,
     ):
-        plain.update_term("Report", NOT_SERVING)
+        plain.set("Report", NOT_SERVING)
         wanted = {
             ("Worker", plain.port, "http"): "serving",
             ("Report", plain.port, "http"): "not_serving",

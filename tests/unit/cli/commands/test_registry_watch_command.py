@@ -132,7 +132,7 @@ def test__cluster_with_a_store__shows_its_view_and_suggests_the_store(unconfigur
         refused = unconfigured.run("registry", "remove", A)
         assert refused.returncode == 5
         assert "name its configuration directory with -c" in refused.stderr
-        assert unconfigured.fetch_status()["registry"]["state"] == "following"
+        assert unconfigured.status()["registry"]["state"] == "following"
         assert "members serving, registry in etcd\n" in unconfigured.run("status").stdout + "\n"
     finally:
         unconfigured.clean_up()

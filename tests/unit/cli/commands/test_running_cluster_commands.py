@@ -103,7 +103,7 @@ def test__plan__of_nothing_and_of_something(cluster: Cluster, tmp_path: Path) ->
 
 
 def test__watch__in_a_terminal_is_drawn_in_place_and_ctrl_c_leaves_the_cluster_alone(cluster: Cluster) -> None:
-    before = cluster.fetch_status()
+    before = cluster.status()
     command = (str(QUAESTOR), "status", "-w", "--interval", "0.2")
     with terminal(*command, columns=100, environment=cluster.environment) as screen:
         screen.expect(lambda text: text.count("\x1b[H") >= 3, "three frames")
@@ -115,7 +115,7 @@ def test__watch__in_a_terminal_is_drawn_in_place_and_ctrl_c_leaves_the_cluster_a
     after_it, left = shown.rsplit("\x1b[?1049l", 1)
     assert after_it
     assert "cluster test: 2/2 members serving" in left
-    after = cluster.fetch_status()
+    after = cluster.status()
     assert [member["pid"] for member in after["members"]] == [member["pid"] for member in before["members"]]
 
 

@@ -43,7 +43,7 @@ class AnyChanges(RuleBasedStateMachine):
     """Locations come, go, are handed out and age; the kept order must equal a new sort."""
 
     @initialize()
-    def choose_start_spec(self) -> None:
+    def begin(self) -> None:
         self.now = 0.0
         self.candidates: dict[Location, Candidate] = {}
         self.order = IncrementalOrder(RANKING)

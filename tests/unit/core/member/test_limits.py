@@ -64,14 +64,18 @@ def test__other_end__such_as_a_kill_by_a_full_machine__is_not_blamed_on_the_limi
 @pytest.mark.parametrize(
     ("facts", "cause", "grant"),
     [
-        ({"in_v1": frozenset({"cpu"})}, "bound to cgroup v1", "cgroup_no_v1=all"),
+        ({"v1_controllers": frozenset({"cpu"})}, "bound to cgroup v1", "cgroup_no_v1=all"),
         ({"home": None}, "not mounted", "systemd.unified_cgroup_hierarchy=1"),
         ({**PLAIN, "home": None}, "not mounted", "mount -t cgroup2"),
-        ({"not_in_kernel": frozenset({"cpu"})}, "no cpu controller", "cgroup_disable=cpu"),
+        ({"missing_controllers": frozenset({"cpu"})}, "no cpu controller", "cgroup_disable=cpu"),
         ({"is_delegated": False}, "not delegated the control group shop.service", "`systemctl restart shop.service`"),
         ({**OF_USER, "is_delegated": False}, "a.service", "`systemctl --user restart a.service`"),
-        ({"is_delegated": False, "is_unit_own": False}, "shop.service", "`systemd-run --scope -p Delegate=yes"),
-        ({**OF_USER, "is_unit_own": False, "strangers": ("sh, pid 7",)}, "(sh, pid 7)", "`systemd-run --user --scope"),
+        ({"is_delegated": False, "is_main_process": False}, "shop.service", "`systemd-run --scope -p Delegate=yes"),
+        (
+            {**OF_USER, "is_main_process": False, "strangers": ("sh, pid 7",)},
+            "(sh, pid 7)",
+            "`systemd-run --user --scope",
+        ),
         ({"is_read_only": True}, "may not write", "no `ProtectControlGroups`"),
         ({"offered": frozenset({"memory"})}, "the cpu controller", "`Delegate=cpu memory`"),
         ({**OF_USER, "offered": frozenset({"memory"})}, "the cpu controller", "systemctl edit user@1000.service"),

@@ -79,7 +79,7 @@ class Timeline:
         self.life, self.is_paused, self.last_at = 0, False, 0.0
         self.waiting: list[Callable[[], None]] = []
 
-    def wait_for_batches(self, delay_s: float, do: Callable[[], None]) -> None:
+    def after(self, delay_s: float, do: Callable[[], None]) -> None:
         life = self.life
 
         def step() -> None:
@@ -95,9 +95,9 @@ class Timeline:
     def soon(self, do: Callable[[], None]) -> None:
         """Do it after all earlier messages."""
         self.last_at = max(self.last_at, self.world.now + self.world.random.uniform(0, MESSAGE_S))
-        self.wait_for_batches(self.last_at - self.world.now, do)
+        self.after(self.last_at - self.world.now, do)
 
-    def next_batch_number(self) -> None:
+    def end(self) -> None:
         self.life += 1
         self.is_paused, self.waiting = False, []
 
@@ -139,7 +139,7 @@ class Process:
         self.until = 0.0
         self.stopped = 0
         """The last term whose work has ended."""
-        self.timeline.wait_for_batches(host.rules.refresh_s, self._send_alive)
+        self.timeline.after(host.rules.refresh_s, self._send_alive)
 
     def __repr__(self) -> str:
         return f"{self.identifier}@{self.host.name} with token {self.token} until {self.until}"
@@ -154,7 +154,7 @@ class Process:
         if self.has_left:
             return
         if not self.host.has_daemon:
-            self.timeline.wait_for_batches(0.02, self.connect)
+            self.timeline.after(0.02, self.connect)
             return
         self.connection = next(self.host.world.numbers)
         self.host.connections[self.connection] = self
@@ -187,7 +187,7 @@ class Process:
                     self.send(StoppedLeading(number=connection, token=token))
             case StopLeading(token=token) if token == self.token:
                 work_s = self.host.world.random.uniform(0, WORK_S) if self.work_s is None else self.work_s
-                self.timeline.wait_for_batches(work_s, partial(self._stop, token))
+                self.timeline.after(work_s, partial(self._stop, token))
             case JoinRefused(reason=reason):
                 self.refusals.append(reason)
                 self.lose_connection(connection, after_s=1.0)
@@ -198,11 +198,11 @@ class Process:
         """Lose the connection, and connect again. The daemon may hear of both in any order."""
         if self.is_alive and number == self.connection != 0:
             self.connection, self.has_joined = 0, False
-            self.timeline.wait_for_batches(after_s, self.connect)
+            self.timeline.after(after_s, self.connect)
             if self.host.connections.pop(number, None):
                 # After all messages that were sent over the connection.
                 delay_s = self.host.world.random.uniform(MESSAGE_S, 4 * MESSAGE_S)
-                self.host.daemon.wait_for_batches(delay_s, partial(self.host.on, PeerDisconnected(number=number)))
+                self.host.daemon.after(delay_s, partial(self.host.on, PeerDisconnected(number=number)))
 
     def change(self, *, standby: bool) -> None:
         if self.is_alive and not self.timeline.is_paused:
@@ -223,7 +223,7 @@ class Process:
         """End the process."""
         if self.is_alive:
             self.is_alive = False
-            self.timeline.next_batch_number()
+            self.timeline.end()
             number, host = self.connection, self.host
             host.connections.pop(number, None)
             events = [
@@ -247,7 +247,7 @@ class Process:
     def _send_alive(self) -> None:
         if self.has_joined:
             self.send(HeartbeatReceived(number=self.connection))
-        self.timeline.wait_for_batches(self.host.rules.refresh_s / self.host.rate, self._send_alive)
+        self.timeline.after(self.host.rules.refresh_s / self.host.rate, self._send_alive)
 
 
 class Host:
@@ -292,11 +292,11 @@ class Host:
         if not self.has_daemon:
             return
         self.has_daemon, self.tail = False, None
-        self.daemon.next_batch_number()
+        self.daemon.end()
         connected, self.connections = self.connections, {}
         for number, process in connected.items():
             process.timeline.soon(partial(process.lose_connection, number))
-        self.daemon.wait_for_batches(self.world.random.uniform(0.01, START_S), self._start_daemon)
+        self.daemon.after(self.world.random.uniform(0.01, START_S), self._start_daemon)
 
     def reboot(self) -> None:
         """Lose power, and boot again."""
@@ -304,8 +304,8 @@ class Host:
             if process.host is self:
                 process.kill()
         self.kill_daemon()
-        self.daemon.next_batch_number()
-        self.daemon.wait_for_batches(self.world.random.uniform(0.5, 2.0), self._boot)
+        self.daemon.end()
+        self.daemon.after(self.world.random.uniform(0.5, 2.0), self._boot)
 
     def pause(self) -> None:
         self.daemon.is_paused = True
@@ -323,7 +323,7 @@ class Host:
         if self.tail is not None:
             failed = FollowingFailed(number=self.tail.number, reason="broken")
             self.tail = None
-            self.daemon.wait_for_batches(self.world.random.uniform(0, RPC_S), partial(self.on, failed))
+            self.daemon.after(self.world.random.uniform(0, RPC_S), partial(self.on, failed))
 
     # The daemon
 
@@ -341,7 +341,7 @@ class Host:
         wake_at = session.compute_next_deadline(self.state, self.rules)
         assert wake_at > now, "a timer is due again and again"
         self.wake_number += 1
-        self.daemon.wait_for_batches((wake_at - now) / self.rate + 1e-6, partial(self._wake, self.wake_number))
+        self.daemon.after((wake_at - now) / self.rate + 1e-6, partial(self._wake, self.wake_number))
 
     def _wake(self, number: int) -> None:
         if number == self.wake_number:
@@ -398,10 +398,10 @@ class Host:
             event = do()
             world.spread()
             if not self.is_cut:
-                self.daemon.wait_for_batches(back_s, partial(answer, event))
+                self.daemon.after(back_s, partial(answer, event))
 
         self.under_way.add(number)
-        self.daemon.wait_for_batches(limit_s, partial(answer, failed))
+        self.daemon.after(limit_s, partial(answer, failed))
         world.after(there_s, take_effect)
 
     def _keep_alive(self, lease: int) -> Event:
@@ -437,9 +437,7 @@ class Host:
             event: Any = KeyChangesReceived(
                 number=tail.number, batch=WatchBatch(revision=batch.revision, events=events)
             )
-            self.daemon.wait_for_batches(
-                tail.told_at - world.now, lambda: self.on(event) if self.tail is tail else None
-            )
+            self.daemon.after(tail.told_at - world.now, lambda: self.on(event) if self.tail is tail else None)
 
     def hand_over(self, to: str) -> None:
         """Have an operator ask the leader to hand over."""

@@ -31,7 +31,7 @@ class Faults(RuleBasedStateMachine):
         rates=st.tuples(rates, rates, rates),
         store=rates,
     )
-    def submit_request(self, seed: int, ttl_s: float, rates: tuple[float, ...], store: float) -> None:
+    def begin(self, seed: int, ttl_s: float, rates: tuple[float, ...], store: float) -> None:
         self.world = World(seed=seed, ttl_s=ttl_s, rates=rates, store_rate=store)
         for number, identifier in enumerate(IDENTIFIERS):
             self.world.start(self.host(number % 3), identifier, port=8000 + number % 2)
@@ -87,7 +87,7 @@ class Faults(RuleBasedStateMachine):
         self.world.run(then_s)
 
     @rule(number=members, standby=st.booleans(), then_s=then)
-    def update_join_request(self, number: int, standby: bool, then_s: float) -> None:  # noqa: FBT001 - by name
+    def change(self, number: int, standby: bool, then_s: float) -> None:  # noqa: FBT001 - by name
         self.process(number).change(standby=standby)
         self.world.run(then_s)
 

@@ -23,10 +23,10 @@ from quaestor_actors.cli.command_server import LoadedCode, serve
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 
 commands = CommandSocket(Path(sys.argv[1]), partial(serve, code=LoadedCode(), cluster="demo"))
-commands.keep()
+commands.ensure_listening()
 print("listens", flush=True)
 while 0 not in (ready := select.select([0, *commands.fds], [], [])[0]):
-    commands.take(ready)
+    commands.handle_readable(ready)
 """
 
 pytestmark = needs_root

@@ -132,7 +132,9 @@ class SimpleLauncher:
     def _begin_reading(self, former: Configuration | None) -> Any:
         reader = Reader(partial(self._read, former=former), self._files)
         return SimpleNamespace(
-            fileno=lambda: self._readable, result=lambda: _spec_of(reader.wait_for_result()), cancel=lambda: None
+            fileno=lambda: self._readable,
+            wait_for_result=lambda: _spec_of(reader.wait_for_result()),
+            cancel=lambda: None,
         )
 
     def _read(

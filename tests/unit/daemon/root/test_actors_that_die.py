@@ -133,9 +133,9 @@ def test__configuration_changes_while_a_supervisor_starts__the_supervisor_gets_t
 def test__crashed_actor__reports_the_reason_and_is_replaced(start: Start, name: str) -> None:
     tree = start(agent())
     before = tree.pids
-    tree.send(tree.parse_address(name), PoisonMessage("anything"))
+    tree.send(tree.address_of(name), PoisonMessage("anything"))
     tree.pass_time(1.0)
-    replaced = next(each for each in tree.fetch_status().actors if each.name == name)
+    replaced = next(each for each in tree.status().actors if each.name == name)
     assert (replaced.state, replaced.restarts) == ("running", 1)
     told = [each for message in tree.heard if isinstance(message, TreeChanged) for each in message.actors]
     assert any(each.name == name and "a message could not be sent" in each.reason for each in told)

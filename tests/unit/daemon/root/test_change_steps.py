@@ -41,7 +41,7 @@ def tree(start):
 @pytest.mark.parametrize("step", ["Migrate", "Added"])
 def test__abort__lets_the_migration_finish__and_its_database_goes_back_afterwards(tree, step):
     changes = TreeChanges(tree)
-    changes.choose_start_spec(*release("v2", step))
+    changes.begin(*release("v2", step))
     tree.pass_time(10.0)
     during = tree.pids
     changes.roll_back()
@@ -54,10 +54,10 @@ def test__abort__lets_the_migration_finish__and_its_database_goes_back_afterward
 
 def test__next_change__waits_for_a_migration_that_it_renames(tree):
     changes = TreeChanges(tree)
-    changes.choose_start_spec(*release("v2"))
+    changes.begin(*release("v2"))
     tree.pass_time(10.0)
     during = tree.pids
-    changes.choose_start_spec(*release("v3", "Schema"))
+    changes.begin(*release("v3", "Schema"))
     tree.pass_time(60.0)
     assert tree.pids == during
     complete(tree, "Migrate/1")
@@ -71,7 +71,7 @@ def test__rename_on_a_fixed_port__stops_the_old_member_in_the_first_step(start):
     tree = start(agent("Web", count=1))
     tree.pass_time(1.0)
     changes = TreeChanges(tree)
-    changes.choose_start_spec(agent("Shop", count=1))
+    changes.begin(agent("Shop", count=1))
     assert tree.pids.keys() == {"Shop/1"}
     changes.roll_back()
     assert tree.states == {"Web/1": "serving"}
@@ -82,9 +82,7 @@ def test__new_floating_agent__has_a_trial_on_the_coordinator(start):
     tree = start(web := agent("Web", count=1), hosts=hosts, host="a1", stores=(StoreSpec(endpoints=(("etcd", 2379),)),))
     tree.pass_time(2.0)
     changes = TreeChanges(tree)
-    changes.choose_start_spec(
-        web, replace(agent("Cron", count=1, ports=()), floating=Floating(agent="Cron", count=1), numbers=())
-    )
+    changes.begin(web, replace(agent("Cron", count=1, ports=()), floating=Floating(agent="Cron", count=1), numbers=()))
     assert changes.verdict is None
     tree.processes.exit(tree.member("Cron/1"), 3)
     tree.pass_time(1.0)
@@ -92,7 +90,7 @@ def test__new_floating_agent__has_a_trial_on_the_coordinator(start):
 
 
 def test__migration_of_a_change__cannot_be_scaled_away(tree):
-    TreeChanges(tree).choose_start_spec(*release("v2"))
+    TreeChanges(tree).begin(*release("v2"))
     tree.pass_time(10.0)
     during = tree.pids
     tree.send(tree.root, ScaleRequest(request_id="1", agent="Migrate", count=0))
@@ -102,7 +100,7 @@ def test__migration_of_a_change__cannot_be_scaled_away(tree):
 
 def test__failed_migration__is_not_shown_as_changed_after_the_rollback(tree):
     changes = TreeChanges(tree)
-    changes.choose_start_spec(*release("v2"))
+    changes.begin(*release("v2"))
     tree.pass_time(10.0)
     tree.processes.exit(tree.member("Migrate/1"), 1)
     tree.pass_time(1.0)
@@ -126,7 +124,7 @@ def test__first_new_process_ends__fails_the_change_whatever_the_restart_rules(st
     tree = start(web)
     tree.pass_time(2.0)
     before, changes = tree.pids, TreeChanges(tree)
-    changes.choose_start_spec(replace(web, arguments="v2"))
+    changes.begin(replace(web, arguments="v2"))
     tree.pass_time(1.0)
     assert tree.shown("Web/1").is_changed
     tree.processes.exit(tree.member("Web/1"), code)

@@ -43,12 +43,10 @@ def test__late_report_of_a_dead_supervisor__does_not_replace_that_of_its_success
     tree.settle()
     tree.kill("agent/Worker")
     tree.pass_time(1.0)
-    said = tree.fetch_status().members
+    said = tree.status().members
     tree.release_held()
     tree.settle()
-    assert [replace(each, since=0.0) for each in tree.fetch_status().members] == [
-        replace(each, since=0.0) for each in said
-    ]
+    assert [replace(each, since=0.0) for each in tree.status().members] == [replace(each, since=0.0) for each in said]
 
 
 @pytest.mark.parametrize("kind", [RegisterLocations, DeregisterLocations, AnnounceRegistrations])

@@ -27,7 +27,7 @@ def test__refused_configuration__does_not_take_effect(start: Start) -> None:
     tree = start(agent(), digest="old")
     tree.reload(replace(tree.spec, name="other", digest="new"))
     assert [message.plan.refusal is None for message in tree.heard if isinstance(message, SpecReloaded)] == [False]
-    assert tree.fetch_status().configuration == "old"
+    assert tree.status().configuration == "old"
 
 
 def test__stop__lets_members_finish_their_requests(start: Start) -> None:

@@ -103,7 +103,7 @@ def test__depends_on__members_start_when_the_other_agent_serves__and_end_before_
     tree = start(web, store, first=Health.NOT_SERVING)
     tree.pass_time(50.0)
     assert list(tree.members) == ["Store/1"]
-    assert [each.waits_for for each in tree.fetch_status().agents] == [("Store (serving)",), ()]
+    assert [each.waits_for for each in tree.status().agents] == [("Store (serving)",), ()]
     tree.world.usual_health = Health.SERVING
     tree.settle()
     assert set(tree.states.values()) == {"serving"}

@@ -66,7 +66,7 @@ def ask(tree: SimpleTree, message: Any, name: str = "Echo") -> Any:
 
 
 def shown(tree: SimpleTree, name: str = "Echo") -> ActorView:
-    return next(each for each in tree.fetch_status().actors if each.name == f"actor/{name}")
+    return next(each for each in tree.status().actors if each.name == f"actor/{name}")
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -103,7 +103,7 @@ def test__killed_actor__is_the_only_one_replaced(start: Start) -> None:
     tree.kill("actor/Echo")
     tree.settle()
     assert shown(tree).reason == "its process ended unexpectedly; restarted"
-    assert {each.name: each.restarts for each in tree.fetch_status().actors if each.restarts} == {"actor/Echo": 1}
+    assert {each.name: each.restarts for each in tree.status().actors if each.restarts} == {"actor/Echo": 1}
 
 
 def test__failing_start__backs_off_and_the_tree_keeps_running(start: Start) -> None:
@@ -271,7 +271,7 @@ def test__reload__starts_stops_and_replaces(start: Start) -> None:
     assert ask(tree, "seen", "Other") == (("", 1),)
     assert ask(tree, "hi", "Third")[1] == "hello"
     tree.reload(replace(tree.spec, actors=(changed,)))
-    assert [each.name for each in tree.fetch_status().actors if each.name.startswith("actor/")] == ["actor/Echo"]
+    assert [each.name for each in tree.status().actors if each.name.startswith("actor/")] == ["actor/Echo"]
     assert find(tree, "Other").standing.trouble is ActorProblem.UNKNOWN
 
 
