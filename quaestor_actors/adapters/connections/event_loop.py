@@ -10,6 +10,7 @@ import asyncio
 import errno
 import gc
 import threading
+import traceback
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
@@ -140,7 +141,14 @@ class LoopThread:
     def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
         is_stopping = self._stop_event is not None and self._stop_event.is_set()
-        if is_stopping and isinstance(error, OSError) and error.errno == errno.EBADF:
-            # grpc.aio closes its socket with its last channel, even if it is about to read from there.
+        if isinstance(error, OSError) and error.errno == errno.EBADF and (is_stopping or _is_from_grpc_poller(error)):
+            # grpc.aio closes its socket with its last channel, even if it is about to read from there. The garbage
+            # collector may delete that channel at any time, and the next channel gets a new socket.
             return
         self._on_crash(error if error is not None else RuntimeError(context["message"]))
+
+
+def _is_from_grpc_poller(error: OSError) -> bool:
+    """Return whether grpc.aio has raised an error while it read the socket that announces its events."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return bool(frames) and frames[-1].f_code.co_name.endswith("PollerCompletionQueue._handle_events")

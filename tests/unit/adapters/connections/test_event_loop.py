@@ -154,6 +154,37 @@ def test__stop__with_many_open_calls__ends_the_thread() -> None:
     assert (ended.returncode, ended.stdout) == (0, ""), ended.stderr
 
 
+READ_AFTER_LAST_CHANNEL = """
+import asyncio, errno, gc, grpc
+from quaestor_actors.adapters.connections.event_loop import LoopThread
+
+def fail():
+    raise OSError(errno.EBADF, "not of gRPC")
+
+async def read_too_late():
+    running, readers = asyncio.get_running_loop(), []
+    running.add_reader = lambda _socket, read: readers.append(read)
+    await grpc.aio.insecure_channel("127.0.0.1:1").close()
+    gc.collect()
+    (read,) = readers
+    running.call_soon(read)
+    running.call_soon(fail)
+    await asyncio.sleep(0)
+
+loop = LoopThread(name="under test", on_crash=print)
+loop.start()
+loop.call(read_too_late()).result()
+loop.stop()
+"""
+
+
+def test__grpc_reads_its_socket_after_its_last_channel__is_no_crash() -> None:
+    # In a process of its own, which has no other channel.
+    command = [sys.executable, "-c", READ_AFTER_LAST_CHANNEL]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (ended.returncode, ended.stdout) == (0, "[Errno 9] not of gRPC\n"), ended.stderr
+
+
 def test__not_started__raises_with_the_reason(crashes: list[BaseException]) -> None:
     loop = LoopThread(name="under test", on_crash=crashes.append)
     with pytest.raises(RuntimeError, match="was not started"):
