@@ -86,7 +86,8 @@ def is_log_blank(directory: Path) -> bool:
     if len(files) != 1 or files[0].stem.strip("0-"):
         return not files
     try:
-        records = list(_iter_records(_read_head(files[0])))
+        # When etcd opens a log, it cuts off the zeros and adds them again. A kill in between leaves none.
+        records = list(_iter_records(_read_head(files[0]) + bytes(8)))
         return [_parse_protobuf_fields(each).get(1) for each in records[1:]] == [
             _IDENTITY_RECORD,
             _SNAPSHOT_RECORD,

@@ -11,18 +11,19 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.database import is_database_blank
 from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
+from quaestor_actors.adapters.etcd.wal import is_log_blank
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 
 
-def cut_log(data: Path) -> None:
-    """Leave the three records with which etcd creates its log."""
+def cut_log(data: Path, *, zeros: int = 4096) -> None:
+    """Leave the three records with which etcd creates its log, and some zeros."""
     (log,) = data.glob("member/wal/*.wal")
     with log.open("r+b") as file:
         for _ in range(3):
             (length,) = struct.unpack("<I4x", file.read(8))
             file.seek((length + 7) // 8 * 8, 1)
         file.truncate()
-        file.write(bytes(4096))
+        file.write(bytes(zeros))
 
 
 def test__only_blank_files_are_removed_and_etcd_then_serves(tmp_path: Path) -> None:
@@ -47,11 +48,15 @@ def test__only_blank_files_are_removed_and_etcd_then_serves(tmp_path: Path) -> N
         node.start()
         wait_until(lambda: is_database_blank(database), what="a new database")
         node.kill()
+        assert is_log_blank(data / "member" / "wal")
         shutil.copy(database, used / "member" / "snap")
         undo_unfinished_start(used)
         assert (used / "member" / "wal").exists(), "the log has a key"
 
+        # So the log looks if the kill comes while etcd opens it.
+        cut_log(data, zeros=0)
         undo_unfinished_start(data)
+        assert not database.exists()
         node.start()
         node.expect_ready()
 
