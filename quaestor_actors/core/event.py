@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, fields, replace
 from enum import StrEnum
-from typing import Any
+from typing import TYPE_CHECKING, Required, TypedDict, cast
 
 from quaestor_actors.core.wire_message import WireMessage
 
@@ -54,10 +54,31 @@ class Event(WireMessage):
     """The duration of a job's run."""
 
 
-def to_document(event: Event) -> dict[str, Any]:
+if TYPE_CHECKING:
+
+    class EventJson(TypedDict, total=False):
+        """An event in a log. The keys are the fields of `Event`, whose names the messages between hosts fix, too."""
+
+        at: Required[float]
+        kind: Required[EventKind]
+        subject: Required[str]
+        before: str
+        after: Required[str]
+        reason: Required[str]
+        pid: int
+        incarnation: int
+        failed: bool
+        restarts: int
+        run: int
+        exit_code: int
+        duration_s: float
+
+
+def to_document(event: Event) -> EventJson:
     """Return the event as plain data, without empty fields."""
     # `asdict` would copy each value, and hundreds of members may change at once.
-    return {field.name: value for field in fields(event) if (value := getattr(event, field.name)) is not None}
+    document = {field.name: value for field in fields(event) if (value := getattr(event, field.name)) is not None}
+    return cast("EventJson", document)
 
 
 def from_document(document: object) -> Event:
@@ -70,8 +91,8 @@ def from_document(document: object) -> Event:
     """
     if not isinstance(document, dict):
         raise TypeError("an event must be a mapping")
-    known: dict[str, Any] = {field.name: document.get(field.name) for field in fields(Event)}
-    known |= {"at": float(document["at"]), "kind": EventKind(document["kind"])}
+    known = cast("EventJson", {field.name: document.get(field.name) for field in fields(Event)})
+    known["at"], known["kind"] = float(document["at"]), EventKind(document["kind"])
     event = Event(**known)
     texts = (event.subject, event.after, event.reason)
     numbers = (event.pid, event.incarnation, event.restarts, event.run, event.exit_code)

@@ -26,12 +26,12 @@ SUPPORTED_PROTOCOL_VERSIONS = (OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION)
 class WireMessage:
     """The base of messages between hosts, and of their parts."""
 
-    def __reduce__(self) -> tuple[Any, tuple[type[WireMessage], dict[str, Any]]]:
+    def __reduce__(self) -> tuple[Any, tuple[type[WireMessage], dict[str, object]]]:
         """Return the fields by name. Without this, pickle stores only their values for a dataclass with slots."""
         return rebuild_message, (type(self), {field.name: getattr(self, field.name) for field in fields(self)})
 
 
-def rebuild_message(kind: type[WireMessage], received_fields: dict[str, Any]) -> WireMessage:
+def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object]) -> WireMessage:
     """Rebuild an object from another host. Every message version refers to this function by its name on the wire.
 
     Args:

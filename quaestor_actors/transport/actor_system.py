@@ -16,6 +16,7 @@ from thespian.system.messages.admin import QueryAck, QueryExists
 from thespian.system.transport import ReceiveEnvelope, SendStatus
 
 from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.hosts.membership import Capabilities
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import convention
 from quaestor_actors.transport.transport import SealedTCPTransport
@@ -72,7 +73,7 @@ class AttachedBase(SealedTCPBase):
         raise NotRunningError("the cluster's actor system does not answer")
 
 
-def _build_capabilities(admin_port: int) -> dict[str, Any]:
+def _build_capabilities(admin_port: int) -> Capabilities:
     return {"Admin Port": admin_port, "Process Startup Method": "fork"}
 
 

@@ -20,7 +20,7 @@ from thespian.system.transport import SendStatus, TransmitIntent
 from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.core import wire_message
-from quaestor_actors.core.hosts.membership import FAREWELL_CAPABILITY, HOST_CAPABILITY, REFUSAL_CAPABILITY
+from quaestor_actors.core.hosts.membership import FAREWELL_CAPABILITY, HOST_CAPABILITY, REFUSAL_CAPABILITY, Capabilities
 
 PEERS_CAPABILITY = "Quaestor Peers"
 """The capability with the administrators of the other hosts, each as `host:port`."""
@@ -59,7 +59,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
     Its methods return the messages to send.
     """
 
-    def __init__(self, address: ActorAddress, capabilities: dict[str, Any], *arguments: Any) -> None:
+    def __init__(self, address: ActorAddress, capabilities: Capabilities, *arguments: Any) -> None:
         """Start with no known hosts. The arguments are Thespian's."""
         super().__init__(address, capabilities, *arguments)
         self._conventionAddress = [None]
@@ -165,7 +165,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
             )
 
 
-def build_capabilities(*, peers: tuple[str, ...], start_id: str, host: str) -> dict[str, Any]:
+def build_capabilities(*, peers: tuple[str, ...], start_id: str, host: str) -> Capabilities:
     """Return the capabilities that an administrator needs for a convention.
 
     Args:
@@ -186,10 +186,10 @@ def install() -> None:
     stock.LocalConventionState = Convention
 
 
-def _parse_peer_addresses(capabilities: dict[str, Any], own: ActorAddress) -> list[ActorAddress]:
+def _parse_peer_addresses(capabilities: Capabilities, own: ActorAddress) -> list[ActorAddress]:
     addresses = [TCPTransport.getAddressFromString(text) for text in capabilities.get(PEERS_CAPABILITY, ())]
     return [address for address in addresses if address != own]
 
 
-def _get_start_id(capabilities: dict[str, Any]) -> Any:
+def _get_start_id(capabilities: Capabilities) -> object:
     return capabilities.get(START_ID_CAPABILITY)

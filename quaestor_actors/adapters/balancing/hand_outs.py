@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, TypeAlias, TypedDict
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.traffic import ClientReport
@@ -36,6 +36,21 @@ log = logging.getLogger(__name__)
 
 HandOutListener = Callable[[Sequence[Location]], None]
 """A function that gets the hand-outs of one service: each location as often as it was handed out."""
+
+
+if TYPE_CHECKING:
+    _HandOutsJson: TypeAlias = tuple[str, str, list[tuple[str, int, bool, int]]]
+    """A datagram with hand-outs: the scope, the service, and each location's host, port, use of TLS and count."""
+
+    class _ReportJson(TypedDict):
+        """A datagram with a client's report."""
+
+        client: str
+        service: tuple[str, str]
+        """The scope and the name."""
+        places: list[tuple[str, int, bool, int, int, int]]
+        """Each location's host, port and use of TLS, and the numbers of its ended, failed and running calls."""
+        has_caller_errors: bool
 
 
 class HandOutExchange:
@@ -150,7 +165,8 @@ class HandOutExchange:
                 datagram = self._socket.recv(_MAX_DATAGRAM_BYTES)
             except BlockingIOError:
                 return
-            if isinstance(content := json.loads(datagram), dict):
+            content: _ReportJson | _HandOutsJson = json.loads(datagram)
+            if isinstance(content, dict):
                 self._on_report(_decode_report(content))
             else:
                 listener(_decode_hand_outs(content))
@@ -165,7 +181,7 @@ def _encode_hand_outs(hand_outs: Counter[Location]) -> Iterator[bytes]:
     first = next(iter(hand_outs))
     places = [(each.host_name, each.port, each.use_tls, times) for each, times in hand_outs.items()]
     for start in range(0, len(places), _LOCATIONS_PER_DATAGRAM):
-        content = first.scope, first.service_name, places[start : start + _LOCATIONS_PER_DATAGRAM]
+        content: _HandOutsJson = first.scope, first.service_name, places[start : start + _LOCATIONS_PER_DATAGRAM]
         yield json.dumps(content, separators=(",", ":")).encode()
 
 
@@ -182,7 +198,7 @@ def _encode_report(report: ClientReport) -> Iterator[bytes]:
         for each in {**report.ended_calls, **report.running_calls}
     ]
     for start in range(0, max(1, len(places)), _LOCATIONS_PER_DATAGRAM):
-        content = {
+        content: _ReportJson = {
             "client": f"{report.client} {start}",
             "service": report.service,
             "places": places[start : start + _LOCATIONS_PER_DATAGRAM],
@@ -191,7 +207,7 @@ def _encode_report(report: ClientReport) -> Iterator[bytes]:
         yield json.dumps(content, separators=(",", ":")).encode()
 
 
-def _decode_report(content: dict[str, Any]) -> ClientReport:
+def _decode_report(content: _ReportJson) -> ClientReport:
     scope, service_name = content["service"]
     calls: dict[Location, CallCounts] = {}
     running: dict[Location, int] = {}
@@ -201,7 +217,7 @@ def _decode_report(content: dict[str, Any]) -> ClientReport:
     return ClientReport(content["client"], (scope, service_name), calls, running, content["has_caller_errors"])
 
 
-def _decode_hand_outs(content: list[Any]) -> tuple[Location, ...]:
+def _decode_hand_outs(content: _HandOutsJson) -> tuple[Location, ...]:
     scope, service_name, places = content
     found: list[Location] = []
     for host_name, port, use_tls, times in places:

@@ -7,9 +7,9 @@ import os
 import platform
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from quaestor_actors.adapters.etcd.database import read_database_version
 from quaestor_actors.adapters.etcd.wal import read_log_version
@@ -52,7 +52,7 @@ def choose_etcd(
     data = inspect_data(directory, joins=joins, log=log)
     program = select_etcd(data, search_path=search_path, named=named)
     if (start := build_start_record(program, data, configured_path=named)) != data.last_start:
-        write_atomically(directory / _LAST_START_FILE, json.dumps(asdict(start)), is_synced=True)
+        write_atomically(directory / _LAST_START_FILE, json.dumps(_serialize_last_start(start)), is_synced=True)
     return program
 
 
@@ -73,7 +73,7 @@ def select_etcd(data: EtcdData, *, search_path: str, named: str | None = None) -
 def _extend_search_path(search_path: str, data: EtcdData) -> str:
     """Add the directory of the etcd that was found last time: a shell, systemd and cron each have another PATH."""
     last = data.last_start
-    if last is None or last.named is not None or last.program.is_packaged:
+    if last is None or last.configured_path is not None or last.program.is_packaged:
         return search_path
     # Each etcd in the search path is run, so no other user may choose one.
     if Path(data.directory, _LAST_START_FILE).lstat().st_uid != os.geteuid():
@@ -115,7 +115,7 @@ def inspect_data(directory: Path, *, joins: Version = (), log: Path | None = Non
     stored = max(read_database_version(member / "snap" / "db"), read_log_version(log or member / "wal"))
     consents = (each.name.removeprefix(CONSENT_PREFIX) for each in directory.glob(f"{CONSENT_PREFIX}*"))
     last = _read_last_start(directory / _LAST_START_FILE)
-    if last is not None and last.named is None and not member.exists():
+    if last is not None and last.configured_path is None and not member.exists():
         # That choice has opened no data, so it gives no right to the data of a cluster.
         last = replace(last, minor=())
     return EtcdData(
@@ -127,11 +127,35 @@ def inspect_data(directory: Path, *, joins: Version = (), log: Path | None = Non
     )
 
 
+if TYPE_CHECKING:
+    from quaestor_actors.core.etcd.known_bugs import Version
+
+    class _LastStartJson(TypedDict):
+        named: str | None
+        minor: Version
+        program: _ProgramJson
+
+    class _ProgramJson(TypedDict):
+        path: str
+        version: Version
+        is_packaged: bool
+
+
+def _serialize_last_start(start: LastStart) -> _LastStartJson:
+    program = start.program
+    return {
+        "named": start.configured_path,
+        "minor": start.minor,
+        "program": {"path": program.path, "version": program.version, "is_packaged": program.is_packaged},
+    }
+
+
 def _read_last_start(file: Path) -> LastStart | None:
     try:
-        found = json.loads(file.read_bytes())
-        program = EtcdProgram(**found["program"] | {"version": tuple(found["program"]["version"])})
-        return LastStart(named=found["named"], minor=tuple(found["minor"]), program=program)
+        found: _LastStartJson = json.loads(file.read_bytes())
+        found["program"]["version"] = tuple(found["program"]["version"])
+        program = EtcdProgram(**found["program"])
+        return LastStart(configured_path=found["named"], minor=tuple(found["minor"]), program=program)
     except (FileNotFoundError, ValueError, LookupError, TypeError):
         # The next start writes it anew.
         return None

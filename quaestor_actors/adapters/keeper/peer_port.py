@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, NotRequired, TypedDict, cast
 from urllib.parse import urlsplit
 
 from quaestor_actors.core.etcd.damage import DataDigest
@@ -19,6 +18,17 @@ from quaestor_actors.core.etcd.membership import ListedMember
 
 if TYPE_CHECKING:
     import ssl
+
+    from quaestor_actors.util.json_types import Json
+
+    class _EtcdMemberJson(TypedDict):
+        """A member in etcd's answer at `MEMBERS_PATH`. One that has not started has no name and no client URLs."""
+
+        id: int
+        name: NotRequired[str]
+        peerURLs: list[str]
+        clientURLs: NotRequired[list[str]]
+
 
 RESPONSE_TIMEOUT_S: Final = 2.0
 """The timeout of each socket operation of a request."""
@@ -73,7 +83,7 @@ async def fetch_members(url: str, tls: PeerTls) -> EtcdClusterView | HostReport 
         return (
             from_document(found)
             if isinstance(found, dict)
-            else EtcdClusterView(cluster_id, tuple(map(_parse_member, found)))
+            else EtcdClusterView(cluster_id, tuple(map(_parse_member, cast("list[_EtcdMemberJson]", found))))
         )
     except (ValueError, LookupError, TypeError):
         return NoReport.LOST
@@ -95,7 +105,7 @@ async def fetch_digest(url: str, tls: PeerTls, revision: int) -> DataDigest | No
     return None
 
 
-def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Any, str] | NoReport:
+def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Json, str] | NoReport:
     """Return the JSON value of an answer, and the cluster that its header names."""
     import ssl  # noqa: PLC0415 - as above
     from http.client import HTTPConnection, HTTPException, HTTPSConnection  # noqa: PLC0415
@@ -116,7 +126,7 @@ def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tup
         return NoReport.LOST
 
 
-def _parse_member(member: Mapping[str, Any]) -> ListedMember:
+def _parse_member(member: _EtcdMemberJson) -> ListedMember:
     return ListedMember(
         member_id=f"{member['id']:x}",
         name=member.get("name", ""),

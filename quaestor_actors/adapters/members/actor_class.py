@@ -15,13 +15,14 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from functools import reduce
 from importlib import import_module
-from typing import Any
+from types import ModuleType
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.actor import Actor, required_by
 from quaestor_actors.errors import ActorClassError, ActorModuleMissingError
 
 
-def load_actor_class(class_name: str, *, directory: str | None, settings: Mapping[str, Any]) -> type[Actor]:
+def load_actor_class(class_name: str, *, directory: str | None, settings: Mapping[str, object]) -> type[Actor]:
     """Return a class after checking that its constructor takes these settings.
 
     Args:
@@ -38,7 +39,7 @@ def load_actor_class(class_name: str, *, directory: str | None, settings: Mappin
         sys.path.append(directory)
     module = _import_actor_module(module_name, directory)
     try:
-        found = reduce(getattr, attribute.split("."), module)
+        found: object = reduce(getattr, attribute.split("."), module)
     except AttributeError as error:
         public = [name for name, value in vars(module).items() if isinstance(value, type) and not name.startswith("_")]
         close = get_close_matches(attribute, public, n=1)
@@ -53,7 +54,7 @@ def load_actor_class(class_name: str, *, directory: str | None, settings: Mappin
     return found
 
 
-def _import_actor_module(module_name: str, directory: str | None) -> Any:
+def _import_actor_module(module_name: str, directory: str | None) -> ModuleType:
     try:
         return import_module(module_name)
     except ModuleNotFoundError as error:
@@ -71,14 +72,29 @@ def _summarize_exception(error: BaseException) -> str:
     return f"{type(error).__name__}: {first_line}" if first_line else type(error).__name__
 
 
+if TYPE_CHECKING:
+    ClassCheckRequestJson = TypedDict(
+        "ClassCheckRequestJson", {"class": str, "folder": str | None, "settings": Mapping[str, object]}
+    )
+    """The standard input of `main`: the arguments of `load_actor_class`."""
+
+    class ClassCheckResultJson(TypedDict, total=False):
+        """The output of `main`: either `requires`, or the other keys."""
+
+        requires: list[str]
+        problem: str
+        mayPass: bool
+        """Whether only the module is missing."""
+
+
 def main() -> int:
     """Try out the class that standard input describes; print its error or its required capabilities as JSON."""
-    request = json.load(sys.stdin)
+    request: ClassCheckRequestJson = json.load(sys.stdin)
     # The module of the class may print. Its output must not mix with the answer.
     answer = os.dup(sys.stdout.fileno())
     null = os.open(os.devnull, os.O_WRONLY)
     os.dup2(null, sys.stdout.fileno())
-    result: dict[str, Any]
+    result: ClassCheckResultJson
     try:
         found = load_actor_class(request["class"], directory=request["folder"], settings=request["settings"])
         result = {"requires": [str(each) for each in required_by(found)]}

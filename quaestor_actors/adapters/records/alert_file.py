@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.core.alerts.delivery import PendingNotification
 from quaestor_actors.core.alerts.incidents import Incident
-from quaestor_actors.core.alerts.message import AlertMessage
+from quaestor_actors.core.alerts.message import AlertMessage, serialize_message
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
@@ -19,6 +19,33 @@ from quaestor_actors.util.atomic_file import write_atomically
 ALERT_FILE_NAME = "alerts.json"
 """The name of the file, which is in the cluster's log directory."""
 FORMAT_VERSION = 1
+
+
+if TYPE_CHECKING:
+    from quaestor_actors.core.alerts.message import AlertMessageJson
+
+    class _AlertFileJson(TypedDict):
+        version: int
+        receivers: dict[str, _ReceiverJson]
+        hosts: list[str]
+
+    class _ReceiverJson(TypedDict):
+        incidents: list[_IncidentJson]
+        letters: list[_NotificationJson]
+        """The pending notifications."""
+
+    class _IncidentJson(TypedDict):
+        subjects: Sequence[str]
+        kind: str
+        since: float
+        stages: list[str]
+
+    class _NotificationJson(TypedDict):
+        number: int
+        message: AlertMessageJson
+        at: float
+        tries: int
+        problem: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,7 +68,7 @@ def load_alerts(directory: Path) -> SavedAlerts:
     """
     path = directory / ALERT_FILE_NAME
     try:
-        document = json.loads(bounded.read_with_timeout(path, paths.read_regular, path).decode())
+        document: _AlertFileJson = json.loads(bounded.read_with_timeout(path, paths.read_regular, path).decode())
         if document["version"] != FORMAT_VERSION:
             return SavedAlerts()
         receivers = document["receivers"]
@@ -66,11 +93,11 @@ def save_alerts(directory: Path, saved_alerts: SavedAlerts) -> None:
     Raises:
         OSError: it cannot be written.
     """
-    document = {
+    document: _AlertFileJson = {
         "version": FORMAT_VERSION,
         "receivers": {
             name: {
-                "incidents": [asdict(each) | {"stages": sorted(each.stages)} for each in incidents],
+                "incidents": [_serialize_incident(each) for each in incidents],
                 "letters": [_serialize_notification(each) for each in saved_alerts.pending_notifications[name]],
             }
             for name, incidents in saved_alerts.incidents.items()
@@ -82,12 +109,27 @@ def save_alerts(directory: Path, saved_alerts: SavedAlerts) -> None:
     )
 
 
-def _serialize_notification(notification: PendingNotification) -> dict[str, Any]:
-    # The monotonic clock begins anew with the machine, and then it is sent at once.
-    return {name: value for name, value in asdict(notification).items() if name != "due_at"}
+def _serialize_incident(incident: Incident) -> _IncidentJson:
+    return {
+        "subjects": incident.subjects,
+        "kind": incident.kind,
+        "since": incident.since,
+        "stages": sorted(incident.stages),
+    }
 
 
-def _parse_incident(document: dict[str, Any]) -> Incident:
+def _serialize_notification(notification: PendingNotification) -> _NotificationJson:
+    # Without `due_at`: the monotonic clock begins anew with the machine, and then it is sent at once.
+    return {
+        "number": notification.number,
+        "message": serialize_message(notification.message),
+        "at": notification.at,
+        "tries": notification.tries,
+        "problem": notification.problem,
+    }
+
+
+def _parse_incident(document: _IncidentJson) -> Incident:
     return Incident(
         subjects=tuple(document["subjects"]),
         kind=IncidentKind(document["kind"]),
@@ -96,7 +138,7 @@ def _parse_incident(document: dict[str, Any]) -> Incident:
     )
 
 
-def _parse_notification(document: dict[str, Any]) -> PendingNotification:
+def _parse_notification(document: _NotificationJson) -> PendingNotification:
     return PendingNotification(
         number=int(document["number"]),
         message=AlertMessage(**document["message"]),

@@ -19,7 +19,7 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from itertools import islice
 from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
 from quaestor_actors.core.event import Event, from_document, to_document
@@ -31,6 +31,16 @@ _MAX_EVENT_BYTES = 16_384
 """The bytes that are read to find a file's last event. If it is longer, the whole tail is read."""
 MAX_OUT_OF_ORDER_S = 10.0
 """The seconds by which an event may be written after later events, or after its own time."""
+
+
+if TYPE_CHECKING:
+    from quaestor_actors.core.event import EventJson
+
+    class _EventLineJson(EventJson):
+        boot: str
+        """The beginning of the boot's id."""
+        booted: float
+        """The time of the boot, in seconds since the epoch."""
 
 
 class EventLog:
@@ -48,8 +58,10 @@ class EventLog:
         Raises:
             OSError: the events could not be written.
         """
-        boot = {"boot": _read_short_boot_id(), "booted": round(_compute_boot_time(), 1)}
-        documents = ({**to_document(event), **boot} for event in events)
+        boot, booted_at = _read_short_boot_id(), round(_compute_boot_time(), 1)
+        documents: Iterator[_EventLineJson] = (
+            {**to_document(event), "boot": boot, "booted": booted_at} for event in events
+        )
         data = "".join(json.dumps(document, separators=(",", ":")) + "\n" for document in documents).encode()
         if not data:
             return
@@ -129,7 +141,7 @@ def build_older_path(path: Path) -> Path:
 def parse_event(line: bytes) -> Event | None:
     """Return the event of a line, or None if the line has none."""
     try:
-        document = json.loads(line)
+        document: _EventLineJson = json.loads(line)
         if document.get("boot") == _read_short_boot_id():
             # Whole seconds, so that an event has the same time at each reading.
             document["at"] += round(_compute_boot_time() - float(document["booted"]))

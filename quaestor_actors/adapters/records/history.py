@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from quaestor_actors.adapters.records.runtime_directory import make_private_directory
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
@@ -31,6 +31,53 @@ MAX_ENTRIES = 100
 FORMAT_VERSION = 1
 _DAMAGED_FILE_ERRORS = (ValueError, KeyError, TypeError, AttributeError)
 """The exceptions that are raised for a file that holds no valid entry."""
+
+
+if TYPE_CHECKING:
+
+    class _EntryJson(TypedDict):
+        """The file of an entry. Earlier versions do not write the optional keys."""
+
+        version: int
+        number: int
+        at: float
+        by: str
+        how: str
+        configuration: _ConfigurationJson
+        actions: Sequence[str]
+        former: int | None
+        canary: NotRequired[_CanaryJson | None]
+        result: str
+        reason: str
+        judged_at: float | None
+        set_aside: NotRequired[int | None]
+        steps: NotRequired[list[_StepJson] | None]
+
+    class _ConfigurationJson(TypedDict):
+        """A configuration without its secrets."""
+
+        files: dict[str, str]
+        folder: str
+        links: dict[str, str]
+        digest: str
+        secrets_digest: NotRequired[str]
+        watched: NotRequired[Sequence[str]]
+
+    class _CanaryJson(TypedDict):
+        count: int
+        is_percent: bool
+
+    class _StepJson(TypedDict):
+        kind: str
+        agents: Sequence[str]
+        released: Sequence[str]
+
+    class _UnwrittenEntriesJson(TypedDict):
+        """The file in the runtime directory with the entries that could not be written."""
+
+        entries: list[str]
+        """The text of each entry's file."""
+        guessed: list[int]
 
 
 class HistoryStore:
@@ -62,7 +109,7 @@ class HistoryStore:
         if self._fallback_file is not None:
             # Usually there is none. The files in the directory are a whole history without it.
             with suppress(OSError, *_DAMAGED_FILE_ERRORS):
-                document = json.loads(self._fallback_file.read_bytes())
+                document: _UnwrittenEntriesJson = json.loads(self._fallback_file.read_bytes())
                 entries = [_parse_entry(json.loads(text)) for text in document["entries"]]
                 self._unwritten_entries, self._guessed_numbers = (
                     {each.number: each for each in entries},
@@ -75,10 +122,11 @@ class HistoryStore:
             # The launcher reports a runtime directory that cannot be written.
             with suppress(OSError):
                 if self._unwritten_entries:
-                    entries = list(map(_serialize_entry, self._unwritten_entries.values()))
-                    write_atomically(
-                        self._fallback_file, json.dumps({"entries": entries, "guessed": list(self._guessed_numbers)})
-                    )
+                    document: _UnwrittenEntriesJson = {
+                        "entries": list(map(_serialize_entry, self._unwritten_entries.values())),
+                        "guessed": list(self._guessed_numbers),
+                    }
+                    write_atomically(self._fallback_file, json.dumps(document))
                 else:
                     self._fallback_file.unlink()
 
@@ -257,19 +305,47 @@ def _close_superseded_trials(entries: list[HistoryEntry]) -> tuple[HistoryEntry,
 
 
 def _serialize_entry(entry: HistoryEntry) -> str:
-    document = {"version": FORMAT_VERSION, **asdict(entry)}
-    # Each byte that is not UTF-8 becomes a character of its own, so all other text stays readable in the file.
-    files = {name: content.decode(errors="surrogateescape") for name, content in entry.configuration.files.items()}
-    document["configuration"]["files"] = files
-    del document["configuration"]["secrets"]
+    canary = entry.canary
+    document: _EntryJson = {
+        "version": FORMAT_VERSION,
+        "number": entry.number,
+        "at": entry.at,
+        "by": entry.by,
+        "how": entry.how,
+        "configuration": _serialize_configuration(entry.configuration),
+        "actions": entry.actions,
+        "former": entry.former,
+        "canary": None if canary is None else {"count": canary.count, "is_percent": canary.is_percent},
+        "result": entry.result,
+        "reason": entry.reason,
+        "judged_at": entry.judged_at,
+        "set_aside": entry.set_aside,
+        "steps": None if entry.steps is None else [_serialize_step(step) for step in entry.steps],
+    }
     return json.dumps(document, indent=1)
+
+
+def _serialize_configuration(configuration: Configuration) -> _ConfigurationJson:
+    return {
+        # Each byte that is not UTF-8 becomes a character of its own, so all other text stays readable in the file.
+        "files": {name: content.decode(errors="surrogateescape") for name, content in configuration.files.items()},
+        "folder": configuration.folder,
+        "links": dict(configuration.links),
+        "digest": configuration.digest,
+        "secrets_digest": configuration.secrets_digest,
+        "watched": configuration.watched,
+    }
+
+
+def _serialize_step(step: ChangeStep) -> _StepJson:
+    return {"kind": step.kind, "agents": step.agents, "released": step.released}
 
 
 def _read_entry(file: Path) -> HistoryEntry:
     return _parse_entry(json.loads(paths.read_regular(file)))
 
 
-def _parse_entry(document: Mapping[str, Any]) -> HistoryEntry:
+def _parse_entry(document: _EntryJson) -> HistoryEntry:
     """Return the entry of a document. Another version may have other fields; new ones have a default."""
     if document["version"] != FORMAT_VERSION:
         raise ValueError(f"version {document['version']}")
@@ -288,15 +364,15 @@ def _parse_entry(document: Mapping[str, Any]) -> HistoryEntry:
         ),
         actions=tuple(map(str, document["actions"])),
         former=document["former"],
-        canary=None if document.get("canary") is None else Canary(**document["canary"]),
+        canary=None if (canary := document.get("canary")) is None else Canary(**canary),
         result=ConfigurationOutcome(document["result"]),
         reason=str(document["reason"]),
         judged_at=document["judged_at"],
         set_aside=document.get("set_aside"),
-        steps=None if document.get("steps") is None else tuple(map(_parse_step, document["steps"])),
+        steps=None if (steps := document.get("steps")) is None else tuple(map(_parse_step, steps)),
     )
 
 
-def _parse_step(document: Mapping[str, Any]) -> ChangeStep:
-    agents, released = (tuple(map(str, document[key])) for key in ("agents", "released"))
+def _parse_step(document: _StepJson) -> ChangeStep:
+    agents, released = tuple(map(str, document["agents"])), tuple(map(str, document["released"]))
     return ChangeStep(kind=StepKind(document["kind"]), agents=agents, released=released)

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.adapters.records.runtime_directory import find_home_directory, make_private_directory
 from quaestor_actors.core.configuration import Configuration
@@ -37,6 +37,17 @@ They stay masked between the directory's removal and the launcher's next check o
 """
 
 
+if TYPE_CHECKING:
+
+    class _SecretsJson(TypedDict, total=False):
+        """The file with the secrets of one configuration. A missing or damaged file has no keys."""
+
+        secrets: dict[str, str]
+        """The content of `Configuration.secrets`, as text."""
+        values: list[str]
+        """The values that are masked."""
+
+
 def save_secrets(
     configuration: Configuration, values: Iterable[str], directory: Path, *, digests_to_keep: Container[str]
 ) -> SecretFiles:
@@ -56,7 +67,7 @@ def save_secrets(
     if configuration.secrets:
         make_private_directory(secrets_directory)
         texts = {name: content.decode(errors="surrogateescape") for name, content in configuration.secrets.items()}
-        document = {"secrets": texts, "values": sorted(set(values))}
+        document: _SecretsJson = {"secrets": texts, "values": sorted(set(values))}
         write_atomically(secrets_directory / f"{configuration.secrets_digest}.json", json.dumps(document))
     for file in secrets_directory.glob("*.json"):
         if file.stem != configuration.secrets_digest and file.stem not in digests_to_keep:
@@ -135,7 +146,8 @@ def _select_secrets_from_disk(text: str) -> str:
     values = [
         value for value in document.get("values", ()) if on_disk == secrets or any(value in on_disk[n] for n in on_disk)
     ]
-    return json.dumps({"secrets": on_disk, "values": values}) if on_disk else ""
+    selection: _SecretsJson = {"secrets": on_disk, "values": values}
+    return json.dumps(selection) if on_disk else ""
 
 
 def _is_on_disk(name: str, content: str) -> bool:
@@ -210,7 +222,7 @@ def _read_values(files: frozenset[tuple[str, int]]) -> frozenset[str]:
     return frozenset(value for path, _ in files for value in _read_document(Path(path)).get("values", ()))
 
 
-def _read_document(file: Path) -> dict[str, Any]:
+def _read_document(file: Path) -> _SecretsJson:
     try:
         return _parse_document(file.read_bytes())
     except OSError:
@@ -218,9 +230,9 @@ def _read_document(file: Path) -> dict[str, Any]:
         return {}
 
 
-def _parse_document(text: str | bytes) -> dict[str, Any]:
+def _parse_document(text: str | bytes) -> _SecretsJson:
     try:
-        document: dict[str, Any] = json.loads(text)
+        document: _SecretsJson = json.loads(text)
     except ValueError:
         return {}
     return document

@@ -9,10 +9,19 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from quaestor_actors.util.atomic_file import write_atomically
 
 LEASE_FILE_NAME = "registry.lease"
+
+
+if TYPE_CHECKING:
+
+    class _LeaseJson(TypedDict):
+        lease: int
+        ttl_s: float
+        carried: NotRequired[dict[str, tuple[int, int]]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +45,7 @@ class LeaseFile:
     def load(self) -> SavedLease | None:
         """Return the lease of the previous registry actor, or None."""
         try:
-            document = json.loads(self._path.read_text(encoding="utf-8"))
+            document: _LeaseJson = json.loads(self._path.read_text(encoding="utf-8"))
             pairs = document.get("carried", {}).items()
             kept = {str(key): (int(created), int(incarnation)) for key, (created, incarnation) in pairs}
             return SavedLease(lease=int(document["lease"]), ttl_s=float(document["ttl_s"]), kept_incarnations=kept)
@@ -49,7 +58,7 @@ class LeaseFile:
         Raises:
             OSError: the file could not be written.
         """
-        document = {
+        document: _LeaseJson = {
             "lease": saved_lease.lease,
             "ttl_s": saved_lease.ttl_s,
             "carried": dict(saved_lease.kept_incarnations),

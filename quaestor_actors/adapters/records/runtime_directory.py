@@ -17,9 +17,9 @@ import stat
 import struct
 import tempfile
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO
+from typing import IO, TYPE_CHECKING, Required, TypedDict
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
@@ -32,6 +32,7 @@ from quaestor_actors.util.running_code import Installation
 LOCK_FILE_NAME = "launcher.lock"
 SYSTEM_FILE_NAME = "system.json"
 ADMIN_PID_NAME = "admin.pid"
+_DEFAULT_ADDRESS = "127.0.0.1"
 LOGS_ERROR_NAME = "logs.error"
 """The name of the file that says why the launcher cannot write the log directory.
 
@@ -53,7 +54,7 @@ class SystemRecord:
     """`host:port` of the root actor."""
     configuration: str | None = None
     """The main configuration file; None: the cluster was started from Python, without one."""
-    address: str = "127.0.0.1"
+    address: str = _DEFAULT_ADDRESS
     """The address on which it listens. Its clients have to listen on the same one."""
     cookie_file: str | None = None
     """The path of the cookie; None: it is in the cluster's runtime directory."""
@@ -67,6 +68,23 @@ class SystemRecord:
     """The id of the boot in which the actor system runs; None: an earlier version wrote this record."""
     code: Installation | None = None
     """The installation of quaestor that the actor system runs; None: unknown."""
+
+
+if TYPE_CHECKING:
+
+    class _SystemJson(TypedDict, total=False):
+        """A `SystemRecord` in its file. Other versions write fewer or more keys."""
+
+        admin_port: Required[int]
+        root_address: Required[str]
+        configuration: str | None
+        address: str
+        cookie_file: str | None
+        host: str
+        configured_as: str
+        logs: str | None
+        boot: str | None
+        code: tuple[str, int, int] | None
 
 
 def find_base_directory(environ: Mapping[str, str]) -> Path:
@@ -306,17 +324,36 @@ def is_running(directory: Path) -> bool:
 
 def serialize_system_record(record: SystemRecord) -> bytes:
     """Return the content of the file `SYSTEM_FILE_NAME` for a record."""
-    return json.dumps(asdict(record)).encode()
+    document: _SystemJson = {
+        "admin_port": record.admin_port,
+        "root_address": record.root_address,
+        "configuration": record.configuration,
+        "address": record.address,
+        "cookie_file": record.cookie_file,
+        "host": record.host,
+        "configured_as": record.configured_as,
+        "logs": record.logs,
+        "boot": record.boot,
+        "code": record.code,
+    }
+    return json.dumps(document).encode()
 
 
 def read_system_record(directory: Path) -> SystemRecord | None:
     """Return the published record of the actor system, or None if there is no usable one."""
     try:
-        document = {"boot": None, **json.loads((directory / SYSTEM_FILE_NAME).read_text(encoding="utf-8"))}
-        document["code"] = Installation(*document["code"]) if document.get("code") else None
-        # A later version may have written more fields.
+        document: _SystemJson = json.loads((directory / SYSTEM_FILE_NAME).read_text(encoding="utf-8"))
         return SystemRecord(
-            **{each.name: document[each.name] for each in fields(SystemRecord) if each.name in document}
+            admin_port=document["admin_port"],
+            root_address=document["root_address"],
+            configuration=document.get("configuration"),
+            address=document.get("address", _DEFAULT_ADDRESS),
+            cookie_file=document.get("cookie_file"),
+            host=document.get("host", ""),
+            configured_as=document.get("configured_as", ""),
+            logs=document.get("logs"),
+            boot=document.get("boot"),
+            code=Installation(*code) if (code := document.get("code")) else None,
         )
-    except (OSError, ValueError, TypeError):
+    except (OSError, ValueError, KeyError, TypeError):
         return None

@@ -11,10 +11,11 @@ import json
 import logging
 import os
 from collections.abc import Iterator, Mapping
-from dataclasses import fields
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any
+from typing import TYPE_CHECKING, NotRequired, TypedDict, cast
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
@@ -33,14 +34,108 @@ FORMAT_VERSION = 3
 MAX_OUTDATED_LINES = 200
 """The number of outdated lines, beyond one for each member, above which the file is rewritten."""
 
-_MEMBER_FIELDS = tuple(field.name for field in fields(SupervisedMember))
+_DEFAULT_MEMBER = SupervisedMember(member_id="")
+"""The values for the keys that a member's line does not have."""
 
-_NEWER_FIELDS = frozenset({"busy_since", "failed_at", "failing_since", "has_failed_run"})
-"""Fields that version 0.1.0 does not know. After a downgrade, it would drop members with such fields.
+if TYPE_CHECKING:
 
-So they are written beside the member, where that version does not look; likewise newer values of known fields.
-"""
-_NEWER_VALUES = MappingProxyType({"health": frozenset({Health.BUSY})})
+    class _LineJson(TypedDict, total=False):
+        """A line. The first has `version` and `boot`; each other one has `member`, `gone` or `group`."""
+
+        version: int
+        boot: str
+        member: _MemberJson
+        newer: _NewerMemberJson
+        gone: str
+        """The name of a member that the agent no longer has."""
+        group: _AgentJson
+
+    class _MemberJson(TypedDict):
+        """The keys of a member that version 0.1.0 knows. After a downgrade, it would drop a member with others."""
+
+        member_id: str
+        state: str
+        reason: str
+        since: float
+        incarnation: int
+        retired: int
+        process: _ProcessJson | None
+        port: int | None
+        foreign: bool
+        fingerprint: str
+        configured: bool
+        wanted: bool
+        planned: bool
+        forced: bool
+        afterwards: str
+        drained: str | None
+        completed: bool
+        cause: str
+        failures: int
+        failed_starts: int
+        failed_checks: int
+        health: str | None
+        check: str
+        check_pending: bool
+        deadline: float | None
+        recycle_at: float | None
+        due: str | None
+        idle_watched: bool
+
+    class _NewerMemberJson(TypedDict, total=False):
+        """The keys and values of a member that version 0.1.0 does not know. They override those of `_MemberJson`."""
+
+        busy_since: float
+        failed_at: float
+        failing_since: float
+        has_failed_run: bool
+        health: str | None
+
+    class _MergedMemberJson(_MemberJson, total=False):
+        """A member with its newer keys."""
+
+        busy_since: float
+        failed_at: float
+        failing_since: float
+        has_failed_run: bool
+
+    class _ProcessJson(TypedDict):
+        pid: int
+        start_ticks: int
+
+    class _AgentJson(TypedDict):
+        """The state of an agent without its members. Earlier versions do not write the optional keys."""
+
+        phase: str
+        reason: str
+        restarts: list[float]
+        held: list[str]
+        retired: dict[str, int]
+        rollout: _RolloutJson
+        unconfirmed: NotRequired[list[str]]
+        former_calls: NotRequired[dict[str, list[int]]]
+        kept: NotRequired[bool]
+        has_completed: NotRequired[bool]
+        has_time_limit: NotRequired[bool]
+        trial: NotRequired[_TrialJson]
+
+    class _RolloutJson(TypedDict):
+        reason: NotRequired[str]
+        left: list[str]
+        under_way: dict[str, int]
+        aborted: str
+        number: int
+
+    class _TrialJson(TypedDict):
+        number: int
+        taken: dict[str, float]
+        attempts: dict[str, float]
+        served: NotRequired[list[str]]
+        proven: bool
+        stopped: str
+        stage: NotRequired[int]
+        released: NotRequired[list[str]]
+        most: NotRequired[int | None]
 
 
 class StateFile:
@@ -70,12 +165,13 @@ class StateFile:
         self._saved_group = group
 
     def _rewrite_file(self, group: AgentState) -> None:
-        records = [{"version": FORMAT_VERSION, "boot": read_boot_id()}, *_iter_change_records(AgentState(), group)]
+        header: _LineJson = {"version": FORMAT_VERSION, "boot": read_boot_id()}
+        records = [header, *_iter_change_records(AgentState(), group)]
         write_atomically(self.path, _format_json_lines(records))
         self._line_count = len(records)
         self._saved_inode_and_size = _read_inode_and_size(self.path)
 
-    def _append_records(self, records: list[dict[str, Any]]) -> None:
+    def _append_records(self, records: list[_LineJson]) -> None:
         data = _format_json_lines(records).encode()
         journal = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         try:
@@ -96,23 +192,27 @@ class StateFile:
             # Running members are found by the tags in their environment.
             logging.getLogger("state file").warning("cannot read %s: %s", self.path, error.strerror or error)
             return AgentState()
-        records = [record for line in lines if isinstance(record := _parse_json_line(line), dict)]
+        records = [record for line in lines if (record := _parse_json_line(line)) is not None]
         if not records or (records[0].get("version"), records[0].get("boot")) != (FORMAT_VERSION, read_boot_id()):
             return AgentState()
+        group = AgentState()
         members: dict[str, SupervisedMember] = {}
-        phase: dict[str, Any] = {}
         for record in records[1:]:
-            try:
-                _apply_record(record, members, phase)
-            except (AttributeError, KeyError, TypeError, ValueError):
-                continue
+            with suppress(AttributeError, KeyError, TypeError, ValueError):
+                if isinstance(record.get("member"), dict):
+                    member = _parse_member({**record["member"], **record.get("newer", {})})
+                    members[member.member_id] = member
+                elif isinstance(record.get("gone"), str):
+                    members.pop(record["gone"], None)
+                elif isinstance(record.get("group"), dict):
+                    group = _parse_group_state(record["group"])
         # A version that does not know successors stops them, because they are not configured.
-        second = {
+        successors = {
             strip_successor_suffix(name): members.pop(name)
             for name in list(members)
             if strip_successor_suffix(name) != name
         }
-        return AgentState(members=MappingProxyType(members), successors=MappingProxyType(second), **phase)
+        return replace(group, members=MappingProxyType(members), successors=MappingProxyType(successors))
 
     def remove(self) -> None:
         """Remove the file, after all members have stopped."""
@@ -128,31 +228,34 @@ def _read_inode_and_size(path: Path) -> tuple[int, int] | None:
     return found.st_ino, found.st_size
 
 
-def _format_json_lines(records: list[dict[str, Any]]) -> str:
+def _format_json_lines(records: list[_LineJson]) -> str:
     return "".join(json.dumps(record, separators=(",", ":")) + "\n" for record in records)
 
 
-def _parse_json_line(line: str) -> Any:
+def _parse_json_line(line: str) -> _LineJson | None:
     try:
-        return json.loads(line)
+        record = json.loads(line)
     except ValueError:
         return None
+    return cast("_LineJson", record) if isinstance(record, dict) else None
 
 
-def _iter_change_records(before: AgentState, after: AgentState) -> Iterator[dict[str, Any]]:
+def _iter_change_records(before: AgentState, after: AgentState) -> Iterator[_LineJson]:
     for name, member in after.members.items():
         if before.members.get(name) is not member:
             yield _serialize_member(member)
     for name, member in after.successors.items():
         if before.successors.get(name) is not member:
             yield _serialize_member(member)
-    yield from ({"gone": name} for name in before.members if name not in after.members)
-    yield from ({"gone": to_successor_id(name)} for name in before.successors if name not in after.successors)
+    gone = [name for name in before.members if name not in after.members]
+    gone += [to_successor_id(name) for name in before.successors if name not in after.successors]
+    for name in gone:
+        yield {"gone": name}
     if _serialize_group_state(before) != _serialize_group_state(after):
         yield {"group": _serialize_group_state(after)}
 
 
-def _serialize_group_state(group: AgentState) -> dict[str, Any]:
+def _serialize_group_state(group: AgentState) -> _AgentJson:
     return {
         "phase": group.phase.value,
         "reason": group.reason,
@@ -185,60 +288,89 @@ def _serialize_group_state(group: AgentState) -> dict[str, Any]:
     }
 
 
-def _serialize_member(member: SupervisedMember) -> dict[str, Any]:
-    document = {name: getattr(member, name) for name in _MEMBER_FIELDS}
-    if member.process is not None:
-        document["process"] = {"pid": member.process.pid, "start_ticks": member.process.start_ticks}
-    newer = {name: value for name in _NEWER_FIELDS if (value := document.pop(name)) is not None and value is not False}
-    for name, values in _NEWER_VALUES.items():
-        if document[name] in values:
-            newer[name], document[name] = document[name], None
+def _serialize_member(member: SupervisedMember) -> _LineJson:
+    process = member.process
+    document: _MemberJson = {
+        "member_id": member.member_id,
+        "state": member.state,
+        "reason": member.reason,
+        "since": member.since,
+        "incarnation": member.incarnation,
+        "retired": member.retired,
+        "process": None if process is None else {"pid": process.pid, "start_ticks": process.start_ticks},
+        "port": member.port,
+        "foreign": member.foreign,
+        "fingerprint": member.fingerprint,
+        "configured": member.configured,
+        "wanted": member.wanted,
+        "planned": member.planned,
+        "forced": member.forced,
+        "afterwards": member.afterwards,
+        "drained": member.drained,
+        "completed": member.completed,
+        "cause": member.cause,
+        "failures": member.failures,
+        "failed_starts": member.failed_starts,
+        "failed_checks": member.failed_checks,
+        "health": None if member.health is Health.BUSY else member.health,
+        "check": member.check,
+        "check_pending": member.check_pending,
+        "deadline": member.deadline,
+        "recycle_at": member.recycle_at,
+        "due": member.due,
+        "idle_watched": member.idle_watched,
+    }
+    newer = _serialize_newer_fields(member)
     return {"member": document, "newer": newer} if newer else {"member": document}
 
 
-def _apply_record(record: Mapping[str, Any], members: dict[str, SupervisedMember], phase: dict[str, Any]) -> None:
-    match record:
-        case {"member": dict(document)}:
-            member = _parse_member({**document, **record.get("newer", {})})
-            members[member.member_id] = member
-        case {"gone": str(name)}:
-            members.pop(name, None)
-        case {"group": dict(document)}:
-            phase.update(
-                phase=AgentPhase(document["phase"]),
-                reason=str(document["reason"]),
-                restart_times=tuple(float(at) for at in document["restarts"]),
-                held_members=frozenset(str(name) for name in document["held"]),
-                retired_incarnations=_parse_int_mapping(document["retired"]),
-                rollout=_parse_rollout(document["rollout"]),
-                offers=PendingOffers(
-                    unconfirmed_members=frozenset(str(name) for name in document.get("unconfirmed", ()))
-                ),
-                call_watch=CallMonitorState(final_old_calls=_parse_calls(document.get("former_calls", {}))),
-                is_supervised=bool(document.get("kept")),
-                has_completed=bool(document.get("has_completed")),
-                has_time_limit=bool(document.get("has_time_limit")),
-                trial=_parse_trial(document["trial"]) if "trial" in document else Trial(),
-            )
-        case _:
-            return
+def _serialize_newer_fields(member: SupervisedMember) -> _NewerMemberJson:
+    newer: _NewerMemberJson = {}
+    if member.busy_since is not None:
+        newer["busy_since"] = member.busy_since
+    if member.failed_at is not None:
+        newer["failed_at"] = member.failed_at
+    if member.failing_since is not None:
+        newer["failing_since"] = member.failing_since
+    if member.has_failed_run:
+        newer["has_failed_run"] = True
+    if member.health is Health.BUSY:
+        newer["health"] = member.health
+    return newer
 
 
-def _parse_int_mapping(document: Mapping[str, Any]) -> Mapping[str, int]:
+def _parse_group_state(document: _AgentJson) -> AgentState:
+    return AgentState(
+        phase=AgentPhase(document["phase"]),
+        reason=str(document["reason"]),
+        restart_times=tuple(float(at) for at in document["restarts"]),
+        held_members=frozenset(str(name) for name in document["held"]),
+        retired_incarnations=_parse_int_mapping(document["retired"]),
+        rollout=_parse_rollout(document["rollout"]),
+        offers=PendingOffers(unconfirmed_members=frozenset(str(name) for name in document.get("unconfirmed", ()))),
+        call_watch=CallMonitorState(final_old_calls=_parse_calls(document.get("former_calls", {}))),
+        is_supervised=bool(document.get("kept")),
+        has_completed=bool(document.get("has_completed")),
+        has_time_limit=bool(document.get("has_time_limit")),
+        trial=_parse_trial(document["trial"]) if "trial" in document else Trial(),
+    )
+
+
+def _parse_int_mapping(document: Mapping[str, int]) -> Mapping[str, int]:
     return MappingProxyType({str(name): int(number) for name, number in document.items()})
 
 
-def _parse_time_mapping(document: Mapping[str, Any]) -> Mapping[str, float]:
+def _parse_time_mapping(document: Mapping[str, float]) -> Mapping[str, float]:
     return MappingProxyType({str(name): float(at) for name, at in document.items()})
 
 
-def _parse_calls(document: Mapping[str, Any]) -> Mapping[str, CallCounts]:
+def _parse_calls(document: Mapping[str, list[int]]) -> Mapping[str, CallCounts]:
     return MappingProxyType(
         {str(name): CallCounts(int(ended), int(failed)) for name, (ended, failed) in document.items()}
     )
 
 
-def _parse_rollout(document: Mapping[str, Any]) -> Rollout:
+def _parse_rollout(document: _RolloutJson) -> Rollout:
     return Rollout(
         reason=str(document.get("reason", MANUAL_RESTART_REASON)),
         remaining_members=tuple(str(name) for name in document["left"]),
@@ -248,7 +380,7 @@ def _parse_rollout(document: Mapping[str, Any]) -> Rollout:
     )
 
 
-def _parse_trial(document: Mapping[str, Any]) -> Trial:
+def _parse_trial(document: _TrialJson) -> Trial:
     """Return a trial without its specifications: these come with the configuration."""
     return Trial(
         change_number=int(document["number"]),
@@ -260,18 +392,44 @@ def _parse_trial(document: Mapping[str, Any]) -> Trial:
         # Version 0.2.0 has no stages, and has begun to replace members if any has the change.
         stage=TrialStage(document.get("stage", TrialStage.REPLACE if document["taken"] else TrialStage.WAIT)),
         released_members=frozenset(map(str, document.get("released", ()))),
-        max_members=None if document.get("most") is None else int(document["most"]),
+        max_members=None if (most := document.get("most")) is None else int(most),
     )
 
 
-def _parse_member(document: Mapping[str, Any]) -> SupervisedMember:
-    values = {name: value for name, value in document.items() if name in _MEMBER_FIELDS}
-    values["state"] = MemberState(values["state"])
-    values["afterwards"] = MemberState(values["afterwards"])
-    if values["health"] is not None:
-        values["health"] = Health(values["health"])
-    if values["process"] is not None:
-        values["process"] = ProcessId(**values["process"])
-    if not isinstance(values["member_id"], str) or not isinstance(values["incarnation"], int):
+def _parse_member(document: _MergedMemberJson) -> SupervisedMember:
+    if not isinstance(document["member_id"], str) or not isinstance(document["incarnation"], int):
         raise TypeError("not a member")
-    return SupervisedMember(**values)
+    return SupervisedMember(
+        member_id=document["member_id"],
+        state=MemberState(document["state"]),
+        reason=document.get("reason", _DEFAULT_MEMBER.reason),
+        since=document.get("since", _DEFAULT_MEMBER.since),
+        incarnation=document["incarnation"],
+        retired=document.get("retired", _DEFAULT_MEMBER.retired),
+        process=None if document["process"] is None else ProcessId(**document["process"]),
+        port=document.get("port", _DEFAULT_MEMBER.port),
+        foreign=document.get("foreign", _DEFAULT_MEMBER.foreign),
+        fingerprint=document.get("fingerprint", _DEFAULT_MEMBER.fingerprint),
+        configured=document.get("configured", _DEFAULT_MEMBER.configured),
+        wanted=document.get("wanted", _DEFAULT_MEMBER.wanted),
+        planned=document.get("planned", _DEFAULT_MEMBER.planned),
+        forced=document.get("forced", _DEFAULT_MEMBER.forced),
+        afterwards=MemberState(document["afterwards"]),
+        drained=document.get("drained", _DEFAULT_MEMBER.drained),
+        completed=document.get("completed", _DEFAULT_MEMBER.completed),
+        cause=document.get("cause", _DEFAULT_MEMBER.cause),
+        failures=document.get("failures", _DEFAULT_MEMBER.failures),
+        failed_starts=document.get("failed_starts", _DEFAULT_MEMBER.failed_starts),
+        failed_checks=document.get("failed_checks", _DEFAULT_MEMBER.failed_checks),
+        health=None if document["health"] is None else Health(document["health"]),
+        check=document.get("check", _DEFAULT_MEMBER.check),
+        check_pending=document.get("check_pending", _DEFAULT_MEMBER.check_pending),
+        deadline=document.get("deadline", _DEFAULT_MEMBER.deadline),
+        recycle_at=document.get("recycle_at", _DEFAULT_MEMBER.recycle_at),
+        due=document.get("due", _DEFAULT_MEMBER.due),
+        idle_watched=document.get("idle_watched", _DEFAULT_MEMBER.idle_watched),
+        busy_since=document.get("busy_since", _DEFAULT_MEMBER.busy_since),
+        failed_at=document.get("failed_at", _DEFAULT_MEMBER.failed_at),
+        failing_since=document.get("failing_since", _DEFAULT_MEMBER.failing_since),
+        has_failed_run=document.get("has_failed_run", _DEFAULT_MEMBER.has_failed_run),
+    )

@@ -12,6 +12,7 @@ import os
 import socket
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
@@ -19,6 +20,13 @@ from quaestor_actors.util.atomic_file import write_atomically
 
 TIMEOUT_S = 10.0
 _BINARY_SAFE_ENCODING = "latin-1"
+
+
+if TYPE_CHECKING:
+
+    class _AnswerJson(TypedDict):
+        files: dict[str, str]
+        refusal: str
 
 
 def derive_socket_address(directory: Path) -> str:
@@ -42,8 +50,9 @@ def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal
         OSError: the other side has gone.
     """
     texts = {name: content.decode(_BINARY_SAFE_ENCODING) for name, content in files.items()}
+    answer: _AnswerJson = {"files": texts, "refusal": refusal}
     with os.fdopen(system_calls.memfd_create("quaestor-etcd"), "w+b") as file:
-        file.write(json.dumps({"files": texts, "refusal": refusal}).encode())
+        file.write(json.dumps(answer).encode())
         file.seek(0)
         socket.send_fds(connection, [b"\n"], [file.fileno()])
 
@@ -55,7 +64,7 @@ def update_copied_files(directory: Path) -> None:
         OperationError: it does not answer or refuses, or the files cannot be written.
     """
     try:
-        answer = json.loads(_request_files(directory))
+        answer: _AnswerJson = json.loads(_request_files(directory))
     except OSError as error:
         raise OperationError(f"its launcher does not answer: {error.strerror or error}") from error
     if answer["refusal"]:

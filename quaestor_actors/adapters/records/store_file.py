@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, NotRequired, TypedDict
 
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
@@ -17,6 +17,28 @@ from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 STORES_FILE_NAME = "stores.json"
 IDENTITY_NAME = "groups.identity"
 """The name of the file with a certificate and key, which replace the cookie in another user's copy."""
+
+
+if TYPE_CHECKING:
+
+    class _StoresFileJson(TypedDict):
+        """The content of `stores.json`. Earlier versions do not write the optional keys."""
+
+        stores: list[_StoreJson]
+        has_other_hosts: bool
+        keeps_etcd: NotRequired[bool]
+        services: NotRequired[Mapping[str, Sequence[str]]]
+        host: NotRequired[tuple[str, str] | None]
+        """The name and the address of this host."""
+
+    class _StoreJson(TypedDict):
+        endpoints: Sequence[tuple[str, int]]
+        use_tls: bool
+        tls: dict[str, str | None]
+        """The paths, by the fields of `ClientTls`."""
+        user: str | None
+        password_file: str | None
+        lease_ttl_s: float
 
 
 class ClusterHost(NamedTuple):
@@ -51,17 +73,27 @@ def serialize_stores(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
         environ: has the user of a store that names none.
     """
     user = environ.get(STORE_USER_VARIABLE)
-    stores = [{**asdict(each), "user": each.user or user} for each in spec.stores]
     services = {each.agent_type: each.service_names for each in spec.agents if not each.exclude_from_registry}
     own = next(((host.name, host.address) for host in spec.hosts if host.name == spec.host), None)
-    document = {
-        "stores": stores,
+    document: _StoresFileJson = {
+        "stores": [_serialize_store(each, default_user=user) for each in spec.stores],
         "has_other_hosts": spec.has_other_hosts,
         "keeps_etcd": manages_etcd(spec),
         "services": services,
         "host": own if spec.has_other_hosts else None,
     }
     return json.dumps(document).encode()
+
+
+def _serialize_store(store: StoreSpec, *, default_user: str | None) -> _StoreJson:
+    return {
+        "endpoints": store.endpoints,
+        "use_tls": store.use_tls,
+        "tls": asdict(store.tls),
+        "user": store.user or default_user,
+        "password_file": store.password_file,
+        "lease_ttl_s": store.lease_ttl_s,
+    }
 
 
 def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStores | None:
@@ -79,7 +111,7 @@ def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> Clus
         return None if path is None else str(directory / path)
 
     try:
-        document = json.loads((directory / STORES_FILE_NAME).read_text(encoding="utf-8"))
+        document: _StoresFileJson = json.loads((directory / STORES_FILE_NAME).read_text(encoding="utf-8"))
         stores = tuple(
             StoreSpec(
                 endpoints=tuple((str(host), int(port)) for host, port in each["endpoints"]),

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import json
 import logging
-from dataclasses import asdict
 from pathlib import Path
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.core.restart import Takeovers
 from quaestor_actors.util.atomic_file import write_atomically
 
 log = logging.getLogger(__name__)
+
+
+if TYPE_CHECKING:
+
+    class _TakeoversJson(TypedDict):
+        count: int
+        first_at: float
+        last_at: float
 
 
 def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
@@ -22,13 +30,14 @@ def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
         ttl_s: how long the lease lasts.
     """
     try:
-        document = json.loads(path.read_text(encoding="utf-8"))
+        document: _TakeoversJson = json.loads(path.read_text(encoding="utf-8"))
         before = Takeovers(int(document["count"]), float(document["first_at"]), float(document["last_at"]))
     except (OSError, ValueError, KeyError, TypeError):
         before = Takeovers()
     after = before.add(now, ttl_s)
+    document = {"count": after.count, "first_at": after.first_at, "last_at": after.last_at}
     try:
-        write_atomically(path, json.dumps(asdict(after)))
+        write_atomically(path, json.dumps(document))
     except OSError as error:
         log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
     if not after.is_crash_loop(ttl_s):

@@ -11,6 +11,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.hosts.grants import LeaseTerm
@@ -20,6 +21,22 @@ from quaestor_actors.util.atomic_file import write_atomically
 TERM_FILE_NAME = "floating.term"
 
 FORMAT_VERSION = 1
+
+
+if TYPE_CHECKING:
+
+    class _TermFileJson(TypedDict):
+        version: int
+        boot: str
+        term: _TermJson | None
+        margin_s: float
+        agents: list[str]
+        granted: list[tuple[str, int, int]]
+        """The agent, the number and the fencing token of each member."""
+
+    class _TermJson(TypedDict):
+        lease: int
+        ends_at: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +67,7 @@ class TermFile:
     def load(self) -> SavedTerm | None:
         """Return the last term that was saved, or None."""
         try:
-            document = json.loads(self._path.read_text(encoding="utf-8"))
+            document: _TermFileJson = json.loads(self._path.read_text(encoding="utf-8"))
             if (document["version"], document["boot"]) != (FORMAT_VERSION, read_boot_id()):
                 return None
             term = document["term"]
@@ -72,13 +89,13 @@ class TermFile:
             OSError: the file could not be written.
         """
         term = saved_term.term
-        document = {
+        document: _TermFileJson = {
             "version": FORMAT_VERSION,
             "boot": read_boot_id(),
             "term": None if term is None else {"lease": term.lease, "ends_at": term.ends_at},
             "margin_s": saved_term.margin_s,
             "agents": sorted(saved_term.agents),
-            "granted": [[slot.agent, slot.number, token] for slot, token in sorted(saved_term.tokens_by_slot.items())],
+            "granted": [(slot.agent, slot.number, token) for slot, token in sorted(saved_term.tokens_by_slot.items())],
         }
         write_atomically(self._path, json.dumps(document))
 

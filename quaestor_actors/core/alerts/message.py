@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
 from quaestor_actors.core.duration import format_duration
@@ -81,13 +81,52 @@ class AlertMessage:
     @property
     def placeholder_values(self) -> dict[str, str]:
         """The values of the placeholders."""
-        return {name.capitalize(): value for name, value in to_document(self).items()}
+        return {name.capitalize(): str(value) for name, value in to_document(self).items()}
 
 
-def to_document(message: AlertMessage) -> dict[str, Any]:
+if TYPE_CHECKING:
+
+    class AlertMessageJson(TypedDict):
+        """An `AlertMessage` in the alert file."""
+
+        id: str
+        action: str
+        kind: str
+        cluster: str
+        host: str
+        summary: str
+        reason: str
+        output: str
+        since: str
+        duration: str
+        command: str
+
+    class SentAlertJson(AlertMessageJson):
+        """An `AlertMessage` as a receiver gets it."""
+
+        text: str
+
+
+def serialize_message(message: AlertMessage) -> AlertMessageJson:
+    """Return a message as the alert file has it."""
+    return {
+        "id": message.id,
+        "action": message.action,
+        "kind": message.kind,
+        "cluster": message.cluster,
+        "host": message.host,
+        "summary": message.summary,
+        "reason": message.reason,
+        "output": message.output,
+        "since": message.since,
+        "duration": message.duration,
+        "command": message.command,
+    }
+
+
+def to_document(message: AlertMessage) -> SentAlertJson:
     """Return the document that programs get, and webhooks without a `body`."""
-    names = ("id", "action", "kind", "cluster", "host", "summary", "reason", "output", "since", "duration", "command")
-    return {name: getattr(message, name) for name in (*names, "text")}
+    return {**serialize_message(message), "text": message.text}
 
 
 def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence[str] = (), at: float) -> AlertMessage:

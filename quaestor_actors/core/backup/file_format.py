@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from hashlib import sha256
 from sys import intern
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NotRequired, TypedDict, TypeVar
 
 from quaestor_actors.core.backup.contents import Backup, JobName
 from quaestor_actors.core.job.record import JobHistory, format_job_record, parse_job_record
@@ -25,6 +25,37 @@ FILE_PREFIX: Final = f'{{"format":"{FORMAT}",'.encode()
 
 _PARSE_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+
+
+if TYPE_CHECKING:
+
+    class _HeaderJson(TypedDict):
+        format: str
+        version: int
+        taken_at: float
+        cluster: str
+        only_group: NotRequired[str]
+        source: NotRequired[str]
+        is_local: bool
+        highest: int
+        groups: list[str]
+
+    class _ValueJson(TypedDict):
+        group: str
+        state: str
+        key: str
+        value: str
+
+    class _JobLineJson(TypedDict):
+        job: str
+        host: str
+        record: str
+        """The text of `format_job_record`."""
+
+    class _StepLineJson(TypedDict):
+        step: str
+        record: str
+        """The text of `core.hosts.step_record.format_runs`."""
 
 
 class UnusableBackupError(ValueError):
@@ -48,7 +79,7 @@ def parse_header(line: bytes) -> Backup:
         UnusableBackupError: it is damaged, or of a later version.
     """
     try:
-        document = json.loads(line)
+        document: _HeaderJson = json.loads(line)
         if (version := _read_field(document, "version", int)) == VERSION:
             return Backup(
                 taken_at=_read_field(document, "taken_at", float),
@@ -78,7 +109,7 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
     steps: dict[str, str] = {}
     for number, line in enumerate(rest, start=2):
         try:
-            document = json.loads(line)
+            document: Mapping[str, object] = json.loads(line)
             if "sha256" in document:
                 break
             if "job" in document:
@@ -87,9 +118,8 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
             elif "step" in document:
                 steps[_read_field(document, "step", str)] = _read_field(document, "record", str)
             else:
-                name = ValueName(
-                    intern(document["group"]), intern(document["state"]), _read_field(document, "key", str)
-                )
+                group, state = intern(_read_field(document, "group", str)), intern(_read_field(document, "state", str))
+                name = ValueName(group, state, _read_field(document, "key", str))
                 values[name] = _read_field(document, "value", str)
         except _PARSE_ERRORS as error:
             raise _build_damage_error(line, number) from error
@@ -101,7 +131,7 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
     return replace(header, values=values, jobs=jobs, steps=steps)
 
 
-def _list_documents(backup: Backup) -> Iterator[dict[str, Any]]:
+def _list_documents(backup: Backup) -> Iterator[_HeaderJson | _ValueJson | _JobLineJson | _StepLineJson]:
     yield {
         "format": FORMAT,
         "version": VERSION,
@@ -125,7 +155,7 @@ def _format_checksum_line(checksum: str) -> bytes:
     return f"{_encode({'sha256': checksum})}\n".encode()
 
 
-def _read_field(document: Mapping[str, Any], name: str, kind: type[T]) -> T:
+def _read_field(document: Mapping[str, object], name: str, kind: type[T]) -> T:
     if not isinstance(found := document[name], kind):
         raise TypeError(f"{name} is no {kind.__name__}")
     return found

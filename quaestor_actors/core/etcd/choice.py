@@ -54,7 +54,7 @@ class EtcdProgram:
 class LastStart:
     """How etcd was last started in a data directory."""
 
-    named: str | None
+    configured_path: str | None
     """The program that the user had named; None: it was found."""
     minor: Version
     """The minor version that may start there again without the user's consent."""
@@ -113,7 +113,7 @@ def check_configured_etcd(program: EtcdProgram, data: EtcdData) -> None:
     if not data.minor or _may_open_data(program, data, configured_path=program.path):
         return
     last = data.last_start
-    if last is None or last.named != program.path:
+    if last is None or last.configured_path != program.path:
         is_allowed = program.minor in {(), increment_minor(data.minor)}
     else:
         # A script may never report a version. A program that has reported one may only be slow this time.
@@ -128,7 +128,9 @@ def build_start_record(program: EtcdProgram, data: EtcdData, *, configured_path:
     A consent does not last in it: if the new version does not start, the user removes the file to go back.
     """
     is_by_consent = program.minor in data.approved_minors and bool(data.minor)
-    return LastStart(named=configured_path, minor=data.minor if is_by_consent else program.minor, program=program)
+    return LastStart(
+        configured_path=configured_path, minor=data.minor if is_by_consent else program.minor, program=program
+    )
 
 
 def _rank_program(program: EtcdProgram) -> tuple[bool, bool]:
@@ -140,7 +142,7 @@ def _may_open_data(program: EtcdProgram, data: EtcdData, *, configured_path: str
     if program.minor == increment_minor(data.minor):
         # The data of a cluster has the version of its oldest member, so it may be behind the program that wrote it.
         last = data.last_start
-        has_run = last is not None and (last.named, last.minor) == (configured_path, program.minor)
+        has_run = last is not None and (last.configured_path, last.minor) == (configured_path, program.minor)
         return has_run or program.minor in data.approved_minors
     return program.minor == data.minor
 

@@ -15,7 +15,7 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypedDict, cast
 
 from quaestor_actors.core.etcd.majority import compute_majority, describe_missing_majority, format_address_list
 
@@ -86,10 +86,26 @@ class NoReport(StrEnum):
     """The host has another cookie."""
 
 
-def to_document(report: HostReport) -> dict[str, Any]:
+if TYPE_CHECKING:
+
+    class HostReportJson(TypedDict):
+        """A `HostReport` on its way to another host."""
+
+        standing: str
+        """The value of a `DataStatus`."""
+        ticket: str
+        founders: dict[str, str]
+        member: str
+        cluster: str
+        hosts: list[str]
+        members: list[str] | None
+        invited: list[str]
+
+
+def to_document(report: HostReport) -> dict[str, object]:
     """Return a report as a JSON object."""
     disk = report.disk
-    return {
+    document: HostReportJson = {
         "standing": disk.status,
         "ticket": disk.ticket,
         "founders": dict(disk.founders),
@@ -99,10 +115,12 @@ def to_document(report: HostReport) -> dict[str, Any]:
         "members": None if report.members is None else sorted(report.members),
         "invited": sorted(report.invited_tickets),
     }
+    return dict(document)
 
 
-def from_document(document: Mapping[str, Any]) -> HostReport:
+def from_document(received: Mapping[str, object]) -> HostReport:
     """Return the report that a JSON object describes."""
+    document = cast("HostReportJson", received)
     members = document["members"]
     return HostReport(
         disk=DiskState(

@@ -6,8 +6,8 @@ The quota limits the file. The file grows only when it has no free space, and sh
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, TypedDict, cast
 
 from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_flags
 from quaestor_actors.core.spec import ClusterSpec
@@ -62,6 +62,17 @@ class DatabaseSpace:
     """Whether etcd refuses all changes, because the file of one of its servers has reached the quota."""
 
 
+if TYPE_CHECKING:
+
+    class DatabaseSpaceJson(TypedDict):
+        """A `DatabaseSpace` in an answer of the peers daemon."""
+
+        size_bytes: int
+        used_bytes: int
+        quota_bytes: int
+        has_alarm: bool
+
+
 def derive_space_rules(spec: ClusterSpec) -> SpaceRules:
     """Return the rules for the etcd of a cluster."""
     agent = find_etcd_agent(spec)
@@ -84,12 +95,16 @@ def is_database_full_error(error: str) -> bool:
     return DATABASE_FULL_MESSAGE in error
 
 
-def parse_space(document: Mapping[str, Any] | None) -> DatabaseSpace | None:
+def parse_space(received: Mapping[str, object] | None) -> DatabaseSpace | None:
     """Return the space in an answer of the peers daemon, which may have more fields in a later version."""
-    return (
-        None
-        if document is None
-        else DatabaseSpace(**{each.name: document[each.name] for each in fields(DatabaseSpace)})
+    if received is None:
+        return None
+    document = cast("DatabaseSpaceJson", received)
+    return DatabaseSpace(
+        size_bytes=document["size_bytes"],
+        used_bytes=document["used_bytes"],
+        quota_bytes=document["quota_bytes"],
+        has_alarm=document["has_alarm"],
     )
 
 

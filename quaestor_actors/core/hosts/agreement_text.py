@@ -3,29 +3,53 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
 from functools import lru_cache
-from typing import Any
+from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, HostRecord
 from quaestor_actors.core.spec import Floating, Slot
 
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    class _AgreementJson(TypedDict):
+        counts: dict[str, int]
+        changed: list[str]
+        records: dict[str, _HostRecordJson]
+
+    class _HostRecordJson(TypedDict):
+        hosts: list[str]
+        floating: list[_FloatingAgentJson]
+        dropped: list[tuple[str, int]]
+        earlier: Sequence[str]
+
+    class _FloatingAgentJson(TypedDict):
+        agent: str
+        count: int
+        spread: bool
+        prefer: Sequence[str]
+
 
 def format_agreement(agreement: Agreement) -> str:
     """Return an agreement as text."""
-    hosts = {
-        host: {
-            "hosts": sorted(record.declaration.hosts),
-            "floating": [
-                asdict(each) for each in sorted(record.declaration.floating_agents, key=lambda each: each.agent)
-            ],
-            "dropped": [[slot.agent, slot.number] for slot in sorted(record.dropped_slots)],
-            "earlier": record.earlier_digests,
-        }
-        for host, record in agreement.records.items()
+    document: _AgreementJson = {
+        "counts": dict(agreement.counts),
+        "changed": sorted(agreement.changed_items),
+        "records": {host: _serialize_record(record) for host, record in agreement.records.items()},
     }
-    document = {"counts": dict(agreement.counts), "changed": sorted(agreement.changed_items), "records": hosts}
     return json.dumps(document, separators=(",", ":"), sort_keys=True)
+
+
+def _serialize_record(record: HostRecord) -> _HostRecordJson:
+    return {
+        "hosts": sorted(record.declaration.hosts),
+        "floating": [
+            {"agent": each.agent, "count": each.count, "spread": each.spread, "prefer": each.prefer}
+            for each in sorted(record.declaration.floating_agents, key=lambda each: each.agent)
+        ],
+        "dropped": [(slot.agent, slot.number) for slot in sorted(record.dropped_slots)],
+        "earlier": record.earlier_digests,
+    }
 
 
 @lru_cache(maxsize=2)
@@ -36,7 +60,7 @@ def parse_agreement(text: str) -> Agreement:
     one of them has.
     """
     try:
-        document = json.loads(text)
+        document: _AgreementJson = json.loads(text)
         return Agreement(
             counts={item: int(count) for item, count in document["counts"].items()},
             changed_items=frozenset(map(str, document["changed"])),
@@ -46,7 +70,7 @@ def parse_agreement(text: str) -> Agreement:
         return Agreement()
 
 
-def _parse_record(record: Any) -> HostRecord:
+def _parse_record(record: _HostRecordJson) -> HostRecord:
     floating = frozenset(
         Floating(
             agent=str(each["agent"]),

@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any
+from typing import Any, TypeAlias
 
 from quaestor_actors.core import wire_message
-from quaestor_actors.core.states import (
-    HostPresence,
-)
+from quaestor_actors.core.states import HostPresence
+
+Capabilities: TypeAlias = dict[str, Any]
+"""The capabilities of an actor system, by name.
+
+They are no JSON, and no `TypedDict` fits: Thespian adds its own, and pickles values of any type, such as addresses.
+"""
 
 HOST_CAPABILITY = "Quaestor Host"
 """Capability of an actor system: the name of its host."""
@@ -46,7 +50,7 @@ class KnownHost:
     """When the host entered its state, in seconds of the caller's monotonic clock."""
     reason: str = ""
     """A readable reason for the state, or a problem with the host."""
-    root_address: Any = None
+    root_address: object = None
     """The address of its root actor; None: it is unknown, or the host must not be asked."""
     newest_wire_version: int = wire_message.NEWEST_PROTOCOL_VERSION
     """The newest message version that the host understands."""
@@ -58,7 +62,7 @@ class HostMembership:
 
     hosts: Mapping[str, KnownHost] = field(default_factory=lambda: MappingProxyType({}))
 
-    def list_reachable_roots(self) -> dict[str, Any]:
+    def list_reachable_roots(self) -> dict[str, object]:
         """Return the root actors of the other hosts that are online, by host."""
         return {
             host.name: host.root_address
@@ -93,7 +97,7 @@ def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: floa
 
 
 def record_greeting(
-    membership: HostMembership, admin_address: str, capabilities: Mapping[str, Any], now: float
+    membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
     """Record the greeting of a host.
 
@@ -124,7 +128,7 @@ def record_greeting(
 
 
 def record_host_loss(
-    membership: HostMembership, admin_address: str, capabilities: Mapping[str, Any], now: float
+    membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
     """Record that a host has left, is silent, or refuses this one.
 
@@ -150,7 +154,7 @@ def record_host_loss(
     return _with_host(membership, after), after
 
 
-def _describe_name_mismatch(host: KnownHost, capabilities: Mapping[str, Any]) -> str:
+def _describe_name_mismatch(host: KnownHost, capabilities: Capabilities) -> str:
     name = capabilities.get(HOST_CAPABILITY, host.name)
     return "" if name == host.name else f"it calls itself {name}: the configurations of the hosts differ"
 

@@ -7,8 +7,8 @@ what it was started with, and the record keeps the last successes.
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, replace
-from typing import Final
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from quaestor_actors.core.hosts.grants import StepAnswer, StepOutcome, StepRequest, StepResult
 
@@ -83,9 +83,30 @@ def answer_request(runs: StepRuns, request: StepRequest, *, last_ended_run: int,
     return StepAnswer(request_number=request.number, outcome=found.outcome, host=found.host, error=found.error)
 
 
+if TYPE_CHECKING:
+
+    class _StepRecordJson(TypedDict):
+        version: int
+        runs: list[_StepRunJson]
+
+    class _StepRunJson(TypedDict):
+        number: int
+        digest: str
+        host: str
+        outcome: str
+        error: str
+
+
 def format_runs(runs: StepRuns) -> str:
     """Return a record as JSON."""
-    return json.dumps({"version": VERSION, "runs": [asdict(run) for run in runs]}, separators=(",", ":"))
+    document: _StepRecordJson = {
+        "version": VERSION,
+        "runs": [
+            {"number": run.number, "digest": run.digest, "host": run.host, "outcome": run.outcome, "error": run.error}
+            for run in runs
+        ],
+    }
+    return json.dumps(document, separators=(",", ":"))
 
 
 def parse_runs(text: str) -> StepRuns:
@@ -95,7 +116,7 @@ def parse_runs(text: str) -> StepRuns:
         ValueError: the text is damaged, or of another version.
     """
     try:
-        document = json.loads(text)
+        document: _StepRecordJson = json.loads(text)
         if document["version"] != VERSION:
             raise ValueError(f"it has version {document['version']}")
         return tuple(

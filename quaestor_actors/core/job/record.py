@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, TypedDict, TypeVar, cast
 
 from quaestor_actors.core.job.coverage import Periods
 from quaestor_actors.core.wire_message import WireMessage
@@ -115,14 +115,67 @@ def restore_record(saved: JobHistory, current: JobHistory) -> JobHistory:
     return replace(saved, schedule=current.schedule, covered=current.covered, due=current.due, runs=tuple(runs))
 
 
+if TYPE_CHECKING:
+
+    class _JobJson(TypedDict):
+        version: int
+        schedule: str
+        covered: Periods
+        runs: list[_JobRunJson]
+        due: _DueRunJson | None
+        paused: str
+        verdict: _JobRunJson | None
+        succeeded_at: float | None
+        totals: Mapping[str, int]
+
+    class _JobRunJson(TypedDict):
+        number: int
+        outcome: str
+        at: float
+        due_at: float | None
+        host: str
+        duration_s: float | None
+        exit_code: int | None
+        reason: str
+        output: str
+
+    class _DueRunJson(TypedDict):
+        at: float | None
+        reason: str
+        is_patient: bool
+
+    _PartJson = TypeVar("_PartJson", _JobRunJson, _DueRunJson)
+
+
 def format_job_record(record: JobHistory) -> str:
     """Return a record as JSON."""
-    # `asdict` would copy each value, and hundreds of jobs may be due at once.
-    return json.dumps({"version": VERSION, **_to_dict(record)}, separators=(",", ":"), default=_to_dict)
+    due = record.due
+    document: _JobJson = {
+        "version": VERSION,
+        "schedule": record.schedule,
+        "covered": record.covered,
+        "runs": [_serialize_run(run) for run in record.runs],
+        "due": None if due is None else {"at": due.at, "reason": due.reason, "is_patient": due.is_patient},
+        "paused": record.paused,
+        "verdict": None if record.verdict is None else _serialize_run(record.verdict),
+        "succeeded_at": record.succeeded_at,
+        "totals": record.totals,
+    }
+    return json.dumps(document, separators=(",", ":"))
 
 
-def _to_dict(part: Any) -> dict[str, Any]:
-    return {name: getattr(part, name) for name in part.__slots__}
+def _serialize_run(run: JobRun) -> _JobRunJson:
+    return {
+        "number": run.number,
+        "outcome": run.outcome,
+        "at": run.at,
+        "due_at": run.due_at,
+        "host": run.host,
+        "duration_s": run.duration_s,
+        "exit_code": run.exit_code,
+        "reason": run.reason,
+        "output": run.output,
+    }
 
 
 def parse_job_record(text: str) -> JobHistory:
@@ -132,7 +185,7 @@ def parse_job_record(text: str) -> JobHistory:
         ValueError: the text is damaged, or of another version.
     """
     try:
-        document = json.loads(text)
+        document: _JobJson = json.loads(text)
         if document["version"] != VERSION:
             raise ValueError(f"it has version {document['version']}")
         due, verdict, succeeded_at = document["due"], document["verdict"], document["succeeded_at"]
@@ -150,5 +203,6 @@ def parse_job_record(text: str) -> JobHistory:
         raise ValueError(f"it is no record of a job ({error!r})") from error
 
 
-def _select_known_fields(kind: Any, document: Mapping[str, Any]) -> dict[str, Any]:
-    return {each.name: document[each.name] for each in fields(kind) if each.name in document}
+def _select_known_fields(kind: type[JobRun | DueRun], document: _PartJson) -> _PartJson:
+    known: Mapping[str, object] = document
+    return cast("_PartJson", {each.name: known[each.name] for each in fields(kind) if each.name in known})

@@ -6,7 +6,8 @@ The locations themselves cannot name their owner, because the original stores th
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, TypedDict
 
 PREFIX = "quaestor/owners/"
 
@@ -35,9 +36,18 @@ def parse_owner_key(key: str) -> int | None:
     return int(digits, 16)
 
 
+if TYPE_CHECKING:
+
+    class _OwnerJson(TypedDict):
+        cluster: str
+        host: str
+        pid: int
+
+
 def encode_owner(owner: LeaseOwner) -> str:
     """Return the value of a record."""
-    return json.dumps(asdict(owner))
+    document: _OwnerJson = {"cluster": owner.cluster, "host": owner.host, "pid": owner.pid}
+    return json.dumps(document)
 
 
 def decode_owner(text: str) -> LeaseOwner | None:

@@ -6,7 +6,7 @@ import json
 import os
 import stat
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 from types import MappingProxyType
 
@@ -79,6 +79,16 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
     for group in groups:
         file.save(group)
         assert StateFile(file.path).load() == group
+
+
+@pytest.mark.parametrize("name", [field.name for field in fields(SupervisedMember)])
+def test__each_field_of_a_member__is_saved_and_loaded(path: Path, name: str) -> None:
+    others = {"state": MemberState.FAILED, "afterwards": MemberState.FAILED, "health": Health.BUSY, "process": None}
+    value = getattr(EXAMPLE, name)
+    other = others.get(name, not value if isinstance(value, bool) else "Other/7" if isinstance(value, str) else 7)
+    group = group_of(replace(EXAMPLE, **{name: other}))
+    StateFile(path).save(group)
+    assert StateFile(path).load() == group
 
 
 def test__missing_file__gives_an_empty_group(path: Path) -> None:
