@@ -67,8 +67,8 @@ def test__report_of_a_client__reaches_the_others_in_parts_that_do_not_replace_ea
             )
             one, two = await second.next(), await second.next()
         assert (one.client != two.client, two.has_caller_errors) == (True, True)
-        assert {each: found for each, found in (one.calls | two.calls).items() if found.ended} == calls
-        assert {each: count for each, count in (one.running | two.running).items() if count} == running
+        assert {each: found for each, found in (one.ended_calls | two.ended_calls).items() if found.ended} == calls
+        assert {each: count for each, count in (one.running_calls | two.running_calls).items() if count} == running
 
     asyncio.run(pass_on())
 
