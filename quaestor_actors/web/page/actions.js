@@ -1,11 +1,11 @@
-// Everything that changes the cluster goes this way: a button, a question, the request, and a notice of the result.
+// The steps of every change to the cluster: a button, a dialog, the request, and a notice of the result.
 
 import { ApiError, post } from "./api.js";
 import { cluster, mayOperate } from "./cluster.js";
-import { byId, h, render } from "./dom.js";
+import { getElement, h, render } from "./dom.js";
 
-const NOTICE_MS = 6000;
-const MOST_NOTICES = 3;
+const NOTICE_DURATION_MS = 6000;
+const MAX_NOTICES = 3;
 
 /** @type {{text: string, isError: boolean, key: number}[]} */
 let notices = [];
@@ -13,41 +13,41 @@ let lastKey = 0;
 
 /**
  * Return a button, or nothing if the token is only for reading.
- * An unusable one is not `disabled`, because it would lose the focus.
+ * An unusable button is not `disabled`, because it would lose the focus.
  * @param {string} label
- * @param {() => unknown} act
+ * @param {() => unknown} action
  * @param {{isUsable?: boolean, kind?: string}} options
  */
-export function actionButton(label, act, { isUsable = true, kind } = {}) {
-  const isOff = !isUsable || cluster.awaySince !== null;
+export function buildActionButton(label, action, { isUsable = true, kind } = {}) {
+  const isDisabled = !isUsable || cluster.disconnectedSince !== null;
   const props = {
     key: label,
     type: "button",
     class: kind,
-    "aria-disabled": isOff && "true",
-    onclick: isOff ? null : act,
+    "aria-disabled": isDisabled && "true",
+    onclick: isDisabled ? null : action,
   };
   return mayOperate() && h("button", props, label);
 }
 
 /**
- * Return a button that ends a question with an answer.
+ * Return a button that closes a dialog with an answer.
  * @param {string} label
  * @param {string} answer
  */
-export function answerButton(label, answer, kind = "primary") {
+export function buildAnswerButton(label, answer, kind = "primary") {
   return h("button", { name: "answer", value: answer, class: kind }, label);
 }
 
 /**
- * Ask in a dialog. Return the values of its fields, with the button's as `answer`; null: the user has cancelled.
+ * Ask in a dialog. Return the values of its fields, and the button's as `answer`; null if the user cancels.
  * @param {string} title
  * @param {import("./dom.js").Child} body
  * @param {import("./dom.js").Item[]} buttons
  * @returns {Promise<FormData | null>}
  */
-export function ask(title, body, ...buttons) {
-  const dialog = /** @type {HTMLDialogElement} */ (byId("question"));
+export function askUser(title, body, ...buttons) {
+  const dialog = /** @type {HTMLDialogElement} */ (getElement("question"));
   return new Promise((resolve) => {
     /** @type {FormData | null} */
     let answer = null;
@@ -77,35 +77,35 @@ export function ask(title, body, ...buttons) {
 }
 
 /**
- * Send a change, and say what became of it. The panels show how it goes on.
- * @param {string} title The change, for people: `Restart Worker/2`.
+ * Send a change, and show a notice of the result. The panels show its further progress.
+ * @param {string} title The change in words: `Restart Worker/2`.
  * @param {string} path
  * @param {Record<string, unknown>} values
  * @param {(reason: string) => unknown} [askAgain] Called in place of a notice, if the confirmed plan has changed.
  */
-export async function send(title, path, values, askAgain) {
+export async function sendChange(title, path, values, askAgain) {
   try {
     const { progress, remarks = [] } = await post(path, values);
     notify([`${title}: ${progress === "reached" ? "done" : "under way"}`, ...remarks].join("; "), remarks.length > 0);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    const doubt = error.status ? "" : "; look whether the cluster has got it before you try again";
+    const advice = error.status ? "" : "; look whether the cluster has got it before you try again";
     if (error.isOutdated && askAgain) await askAgain(error.message);
-    else notify(`${title}: ${error.message}${doubt}`, true);
+    else notify(`${title}: ${error.message}${advice}`, true);
   }
 }
 
 /**
  * Ask whether to make a change, and send it.
- * @param {string} verb
+ * @param {string} command
  * @param {string} subject
  * @param {string} effect
  * @param {string} path
  * @param {Record<string, unknown>} values
  */
-export async function confirmAndSend(verb, subject, effect, path, values) {
-  if (await ask(`${verb} ${subject}?`, h("p", {}, effect), answerButton(verb, "yes"))) {
-    await send(`${verb} ${subject}`, path, values);
+export async function confirmAndSend(command, subject, effect, path, values) {
+  if (await askUser(`${command} ${subject}?`, h("p", {}, effect), buildAnswerButton(command, "yes"))) {
+    await sendChange(`${command} ${subject}`, path, values);
   }
 }
 
@@ -117,26 +117,26 @@ export async function confirmAndSend(verb, subject, effect, path, values) {
 export function notify(text, isError) {
   lastKey += 1;
   const key = lastKey;
-  showNotices([...notices, { text, isError, key }].slice(-MOST_NOTICES));
-  if (!isError) setTimeout(() => dismiss(key), NOTICE_MS);
+  showNotices([...notices, { text, isError, key }].slice(-MAX_NOTICES));
+  if (!isError) setTimeout(() => dismissNotice(key), NOTICE_DURATION_MS);
 }
 
 /** @param {number} key */
-function dismiss(key) {
+function dismissNotice(key) {
   showNotices(notices.filter((each) => each.key !== key));
 }
 
-/** @param {typeof notices} present */
-function showNotices(present) {
-  notices = present;
+/** @param {typeof notices} current */
+function showNotices(current) {
+  notices = current;
   render(
-    byId("notices"),
+    getElement("notices"),
     notices.map(({ text, isError, key }) =>
       h(
         "div",
         { key, class: isError ? "notice bad" : "notice" },
         h("p", {}, text),
-        isError && h("button", { type: "button", onclick: () => dismiss(key) }, "Dismiss"),
+        isError && h("button", { type: "button", onclick: () => dismissNotice(key) }, "Dismiss"),
       ),
     ),
   );

@@ -1,10 +1,10 @@
 // Requests to the API. All addresses are relative, so the page works below any path of a proxy.
 
-const TOKEN = "quaestor.token";
-const ANSWER_MS = 45_000;
-const RETRY_MS = 1000;
+const TOKEN_KEY = "quaestor.token";
+const REQUEST_TIMEOUT_MS = 45_000;
+const RETRY_DELAY_MS = 1000;
 
-/** The API has refused a request; with the status 0 it has not answered. */
+/** A request that the API has refused. The status is 0 if the API has not answered. */
 export class ApiError extends Error {
   /**
    * @param {number} status
@@ -19,119 +19,121 @@ export class ApiError extends Error {
 }
 
 /** Return the token of this tab, or the one that the browser remembers. */
-export function token() {
-  return sessionStorage.getItem(TOKEN) ?? localStorage.getItem(TOKEN);
+export function getToken() {
+  return sessionStorage.getItem(TOKEN_KEY) ?? localStorage.getItem(TOKEN_KEY);
 }
 
 /**
  * @param {string} text
- * @param {boolean} isRemembered Whether other tabs get it, also after a restart of the browser.
+ * @param {boolean} isRemembered Whether other tabs get the token, also after a restart of the browser.
  */
 export function setToken(text, isRemembered) {
-  sessionStorage.setItem(TOKEN, text);
-  if (isRemembered) localStorage.setItem(TOKEN, text);
+  sessionStorage.setItem(TOKEN_KEY, text);
+  if (isRemembered) localStorage.setItem(TOKEN_KEY, text);
 }
 
 export function forgetToken() {
-  sessionStorage.removeItem(TOKEN);
-  localStorage.removeItem(TOKEN);
+  sessionStorage.removeItem(TOKEN_KEY);
+  localStorage.removeItem(TOKEN_KEY);
 }
 
 /**
- * Send a request, and return an answer without an error.
+ * Send a request, and return the response. Throw an `ApiError` if it fails.
  * @param {string} path
  * @param {RequestInit} options
  */
-async function send(path, options) {
-  // A header has only the letters of Latin-1, and the server compares the bytes of UTF-8.
-  const bytes = String.fromCharCode(...new TextEncoder().encode(token() ?? ""));
+async function sendRequest(path, options) {
+  // A header has only the characters of Latin-1, and the server compares the bytes of UTF-8.
+  const bytes = String.fromCharCode(...new TextEncoder().encode(getToken() ?? ""));
   const headers = { ...options.headers, Authorization: `Bearer ${bytes}` };
-  const answer = await fetch(`v1/${path}`, { ...options, headers, cache: "no-store" }).catch(() => {
+  const response = await fetch(`v1/${path}`, { ...options, headers, cache: "no-store" }).catch(() => {
     throw new ApiError(0, "the API does not answer");
   });
-  if (answer.ok) return answer;
+  if (response.ok) return response;
   // The error page of a proxy is no JSON.
-  const document = await answer.json().catch(() => ({}));
-  const message = document.error ?? `the API answers with the code ${answer.status}`;
-  throw new ApiError(answer.status, message, document.is_outdated);
+  const document = await response.json().catch(() => ({}));
+  const message = document.error ?? `the API answers with the code ${response.status}`;
+  throw new ApiError(response.status, message, document.is_outdated);
 }
 
 /**
- * Return a document.
+ * Fetch a JSON document.
  * @param {string} path
  * @param {Record<string, string>} values
  */
 export async function get(path, values = {}) {
-  return (await send(`${path}?${new URLSearchParams(values)}`, { signal: AbortSignal.timeout(ANSWER_MS) })).json();
+  return (
+    await sendRequest(`${path}?${new URLSearchParams(values)}`, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
+  ).json();
 }
 
 /**
- * Make a change, and return the document about it.
+ * Request a change, and return the JSON document with its result.
  * @param {string} path
  * @param {Record<string, unknown>} values With `wait`, the answer may take any time.
  */
 export async function post(path, values) {
-  const signal = values.wait ? null : AbortSignal.timeout(ANSWER_MS);
-  return (await send(path, { method: "POST", body: JSON.stringify(values), signal })).json();
+  const signal = values.wait ? null : AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  return (await sendRequest(path, { method: "POST", body: JSON.stringify(values), signal })).json();
 }
 
 /**
- * Follow a stream until the signal ends it. After a break it goes on where it was.
+ * Follow a stream until the signal aborts. After a lost connection, continue behind the last message.
  * `EventSource` would do that, but cannot send a token.
  * @param {string} path
  * @param {Record<string, string>} values
  * @param {object} options
  * @param {AbortSignal} options.signal
- * @param {number} options.silenceMs A connection that is silent for so long is dead.
+ * @param {number} options.idleTimeoutMs The time without data after which a connection counts as lost.
  * @param {(lines: string[]) => void} options.onLines Gets the lines of JSON in each message.
- * @param {(error: ApiError) => void} options.onBreak
+ * @param {(error: ApiError) => void} options.onDisconnect
  */
-export async function follow(path, values, { signal, silenceMs, onLines, onBreak }) {
-  const address = `${path}?${new URLSearchParams({ ...values, follow: "true" })}`;
-  let place = "";
+export async function followStream(path, values, { signal, idleTimeoutMs, onLines, onDisconnect }) {
+  const url = `${path}?${new URLSearchParams({ ...values, follow: "true" })}`;
+  let lastEventId = "";
   while (!signal.aborted) {
     let reason = new ApiError(0, "the API does not answer");
     try {
-      for await (const message of messages(address, place, signal, silenceMs)) {
-        place = message.id;
+      for await (const message of readMessages(url, lastEventId, signal, idleTimeoutMs)) {
+        lastEventId = message.id;
         onLines(message.lines);
       }
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       reason = error;
     }
-    if (!signal.aborted) onBreak(reason);
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    if (!signal.aborted) onDisconnect(reason);
+    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
   }
 }
 
 /**
  * Yield the server-sent events of one connection.
- * @param {string} address
- * @param {string} place
+ * @param {string} url
+ * @param {string} lastEventId
  * @param {AbortSignal} signal
- * @param {number} silenceMs
+ * @param {number} idleTimeoutMs
  */
-async function* messages(address, place, signal, silenceMs) {
+async function* readMessages(url, lastEventId, signal, idleTimeoutMs) {
   const connection = new AbortController();
   const close = () => connection.abort();
   signal.addEventListener("abort", close);
-  let watchdog = setTimeout(close, silenceMs);
+  let watchdog = setTimeout(close, idleTimeoutMs);
   try {
-    const headers = { Accept: "text/event-stream", ...(place ? { "Last-Event-ID": place } : {}) };
-    const answer = await send(address, { headers, signal: connection.signal });
-    const reader = /** @type {ReadableStream} */ (answer.body).pipeThrough(new TextDecoderStream()).getReader();
+    const headers = { Accept: "text/event-stream", ...(lastEventId ? { "Last-Event-ID": lastEventId } : {}) };
+    const response = await sendRequest(url, { headers, signal: connection.signal });
+    const reader = /** @type {ReadableStream} */ (response.body).pipeThrough(new TextDecoderStream()).getReader();
     /** @type {string[]} */
     let lines = [];
-    let rest = "";
+    let partialLine = "";
     for (;;) {
       const { value } = await reader.read().catch(() => ({ value: undefined }));
       if (value === undefined || signal.aborted) return;
       clearTimeout(watchdog);
-      watchdog = setTimeout(close, silenceMs);
+      watchdog = setTimeout(close, idleTimeoutMs);
       const fields = value.split("\n");
-      fields[0] = rest + fields[0];
-      rest = fields.pop() ?? "";
+      fields[0] = partialLine + fields[0];
+      partialLine = fields.pop() ?? "";
       for (const field of fields) {
         if (field.startsWith("data: ")) lines.push(field.slice("data: ".length));
         // The server ends each message with its id.

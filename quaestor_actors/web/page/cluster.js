@@ -1,6 +1,6 @@
-// The page's copy of the overview (docs/schemas/overview.json), and the judgements that all views share.
+// The page's copy of the overview (docs/schemas/overview.json), and the queries on it that all views share.
 
-import { byName, now, setClock } from "./text.js";
+import { compareNames, getServerTime, setClock } from "./text.js";
 
 /**
  * @typedef {{member: string, agent: string, cluster_host: string, state: string, since: string, reason: string,
@@ -23,18 +23,18 @@ import { byName, now, setClock } from "./text.js";
  * @typedef {"bad" | "unknown" | "warn" | "busy" | "idle" | "ok"} Tone
  */
 
-const LATELY_MS = 3600_000;
-const AT_REST = new Set(["stopped", "drained", "done", "idle", "paused"]);
+const RECENT_FAILURE_MS = 3600_000;
+const IDLE_STATES = new Set(["stopped", "drained", "done", "idle", "paused"]);
 /** The states that only a job has. */
-export const OF_JOBS = new Set(["running", "idle", "paused"]);
+export const JOB_STATES = new Set(["running", "idle", "paused"]);
 
 export const cluster = {
   name: "",
   /** The host whose API serves this page; empty on one machine. */
   host: "",
   token: { name: "", permission: "read", agents: /** @type {string[]} */ ([]) },
-  /** When the API last answered, if it does not answer now. */
-  awaySince: /** @type {number | null} */ (null),
+  /** The time of the API's last answer, if it does not answer now; else null. */
+  disconnectedSince: /** @type {number | null} */ (null),
   hosts: /** @type {Host[]} */ ([]),
   problems: /** @type {Problem[]} */ ([]),
   groups: /** @type {Group[]} */ ([]),
@@ -44,16 +44,16 @@ export const cluster = {
   /** The names of all members, in order. */
   names: /** @type {string[]} */ ([]),
   /** The problem of each member that has one. */
-  problemOf: /** @type {Map<string, Problem>} */ (new Map()),
+  problemsByMember: /** @type {Map<string, Problem>} */ (new Map()),
 };
 
 /**
- * Take in the whole overview, or its changes.
+ * Update the copy from a whole overview, or from its changes.
  * @param {any} document
  */
-export function take(document) {
+export function applyOverview(document) {
   setClock(document.now, document.utc_offset_s);
-  cluster.awaySince = null;
+  cluster.disconnectedSince = null;
   if (document.is_whole) Object.assign(cluster, { name: document.cluster, host: document.host, token: document.token });
   for (const list of /** @type {const} */ (["hosts", "problems", "groups"]))
     cluster[list] = document[list] ?? cluster[list];
@@ -65,32 +65,32 @@ export function take(document) {
     }
   }
   if (cluster.names.length !== cluster.members.size || cluster.names.some((name) => !cluster.members.has(name))) {
-    cluster.names = [...cluster.members.keys()].sort(byName);
+    cluster.names = [...cluster.members.keys()].sort(compareNames);
   }
-  cluster.problemOf = new Map(cluster.problems.flatMap((each) => each.members.map((name) => [name, each])));
+  cluster.problemsByMember = new Map(cluster.problems.flatMap((each) => each.members.map((name) => [name, each])));
 }
 
 /**
  * Return all members that pass a test, with their names, in order.
- * @param {(member: Member, name: string) => unknown} test
+ * @param {(member: Member, name: string) => unknown} matches
  */
-export function membersWhere(test) {
+export function selectMembers(matches) {
   return cluster.names
     .map((name) => ({ name, member: /** @type {Member} */ (cluster.members.get(name)) }))
-    .filter(({ name, member }) => test(member, name));
+    .filter(({ name, member }) => matches(member, name));
 }
 
 /**
- * Return how a member is doing. Each tone has one colour and one shape.
+ * Return the tone that shows how a member is doing. Each tone has one colour and one shape.
  * @param {string} name
  * @returns {Tone}
  */
-export function toneOf(name) {
+export function chooseTone(name) {
   const member = cluster.members.get(name);
   if (!member || member.state === "unknown") return "unknown";
-  if (cluster.problemOf.get(name)?.severity === "error") return "bad";
-  if (AT_REST.has(member.state)) return "idle";
-  if (member.failed_at && now() - Date.parse(member.failed_at) < LATELY_MS) return "warn";
+  if (cluster.problemsByMember.get(name)?.severity === "error") return "bad";
+  if (IDLE_STATES.has(member.state)) return "idle";
+  if (member.failed_at && getServerTime() - Date.parse(member.failed_at) < RECENT_FAILURE_MS) return "warn";
   return ["serving", "running"].includes(member.state) ? "ok" : "busy";
 }
 
@@ -98,17 +98,17 @@ export function toneOf(name) {
  * Return the last measurement of a member, unless its process has ended since then.
  * @param {string} name
  */
-export function usageOf(name) {
+export function getUsage(name) {
   return cluster.members.get(name)?.pid ? cluster.usage.get(name) : undefined;
 }
 
 /**
- * Return the state of a member for people, and its beginning. An ejected member serves, but gets few calls.
+ * Return the state to display for a member, and when it began. An ejected member serves, but gets few calls.
  * @param {string} name
  * @param {Member} member
  */
-export function shownState(name, member) {
-  const since = member.state === "serving" && usageOf(name)?.ejected_at;
+export function getDisplayState(name, member) {
+  const since = member.state === "serving" && getUsage(name)?.ejected_at;
   return since ? { state: "ejected", since } : member;
 }
 
@@ -122,12 +122,12 @@ export function mayOperate() {
  * @param {string} agent
  * @param {string} host
  */
-export function onHost(agent, host) {
+export function qualifyAgent(agent, host) {
   return host ? `${agent}@${host}` : agent;
 }
 
 /**
- * Return the sum of the numbers that are known; null: none is.
+ * Return the sum of the numbers that are known, or null if none is.
  * @param {(number | null | undefined)[]} values
  */
 export function sum(values) {
@@ -136,10 +136,10 @@ export function sum(values) {
 }
 
 /**
- * Return their mean.
+ * Return the mean of the numbers that are known, or null if none is.
  * @param {(number | null | undefined)[]} values
  */
-export function mean(values) {
+export function average(values) {
   const total = sum(values);
   return total === null ? null : total / values.filter((each) => typeof each === "number").length;
 }

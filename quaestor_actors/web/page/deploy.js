@@ -1,11 +1,11 @@
-// The configuration: a deploy while it happens, the next one, and the ways back.
+// The panel of the configuration: a deploy in progress, the review of changed files, rollbacks and the history.
 
-import { actionButton, answerButton, ask, notify, send } from "./actions.js";
+import { askUser, buildActionButton, buildAnswerButton, notify, sendChange } from "./actions.js";
 import { get } from "./api.js";
-import { cluster, mayOperate, mean, membersWhere, usageOf } from "./cluster.js";
-import { byId, h, render } from "./dom.js";
-import { mark } from "./parts.js";
-import { age, clockTime, decimal, now, percent, words } from "./text.js";
+import { average, cluster, getUsage, mayOperate, selectMembers } from "./cluster.js";
+import { getElement, h, render } from "./dom.js";
+import { buildToneIcon } from "./parts.js";
+import { formatAge, formatNumber, formatPercent, formatState, formatTime, getServerTime } from "./text.js";
 
 /**
  * @typedef {import("./cluster.js").Change} Change
@@ -15,15 +15,15 @@ import { age, clockTime, decimal, now, percent, words } from "./text.js";
  *   remarks?: string[]}} Plan
  */
 
-/** How long the API follows each host, when it changes one after the other. */
+/** The seconds that the API waits for each host, when it changes one after the other. */
 const HOST_WAIT_S = 600;
-const MOST_ACTIONS = 200;
-const ROLLBACK = "Members change one after the other. The files stay as they are.";
+const MAX_ACTIONS = 200;
+const ROLLBACK_EFFECT = "Members change one after the other. The files stay as they are.";
 /** @type {Record<string, import("./cluster.js").Tone>} */
 const TONES = { good: "ok", on_trial: "busy", canary: "busy", rolled_back: "warn", paused: "bad" };
 
 /** @returns {HostChange[]} */
-function changes() {
+function listChanges() {
   return cluster.hosts.flatMap(({ name, change, is_current }) =>
     change && is_current ? [{ host: name, change }] : [],
   );
@@ -35,49 +35,49 @@ function isUndecided({ change }) {
 }
 
 export function showConfiguration() {
-  const all = changes();
+  const all = listChanges();
   const own = all.find(({ host }) => host === cluster.host);
   const deploys = all.filter(isUndecided);
   const history = h("button", { key: "history", type: "button", class: "quiet", onclick: showHistory }, "History");
-  byId("configuration").hidden = !all.length;
+  getElement("configuration").hidden = !all.length;
   render(
-    byId("configuration"),
+    getElement("configuration"),
     h("div", { class: "head" }, h("h2", {}, deploys.length ? "Deploy" : "Configuration"), history),
-    deploys.map(deploy),
-    own && !deploys.length && inForce(own.change),
+    deploys.map(buildDeployCard),
+    own && !deploys.length && buildInForceCard(own.change),
   );
 }
 
-/** Return the hosts that can roll back. */
-function revertible() {
-  return changes().filter(({ change }) => change.result === "good" && change.number > 1);
+/** Return the last change of each host that can roll back. */
+function listRevertibleChanges() {
+  return listChanges().filter(({ change }) => change.result === "good" && change.number > 1);
 }
 
-/** @param {Change} change That of this host. */
-function inForce(change) {
-  const isTakenBack = change.result === "rolled_back" || change.result === "aborted";
-  const origin = `${change.how} by ${change.by}, ${age(change.at)} ago`;
+/** @param {Change} change The last change of this host. */
+function buildInForceCard(change) {
+  const isRolledBack = change.result === "rolled_back" || change.result === "aborted";
+  const origin = `${change.how} by ${change.by}, ${formatAge(change.at)} ago`;
   return h(
     "div",
     { key: "in force", class: "change" },
-    h("p", { class: "title" }, `Configuration ${isTakenBack ? change.former : change.number} is in force`),
-    h("p", { class: "muted reason" }, change.differs || (isTakenBack ? `${change.number}: ${change.reason}` : origin)),
+    h("p", { class: "title" }, `Configuration ${isRolledBack ? change.former : change.number} is in force`),
+    h("p", { class: "muted reason" }, change.differs || (isRolledBack ? `${change.number}: ${change.reason}` : origin)),
     h(
       "p",
       { class: "buttons" },
-      h("button", { type: "button", onclick: () => review() }, "Review changes"),
-      actionButton("Roll back", () => rollBack(), { isUsable: revertible().length > 0 }),
+      h("button", { type: "button", onclick: () => reviewChanges() }, "Review changes"),
+      buildActionButton("Roll back", () => rollBack(), { isUsable: listRevertibleChanges().length > 0 }),
     ),
   );
 }
 
 /** @param {HostChange} each */
-function deploy(each) {
+function buildDeployCard(each) {
   const { host, change } = each;
   const isOwn = host === cluster.host;
   const state =
     change.result === "paused" ? "has failed, and is paused" : change.canary ? "is a canary" : "is on trial";
-  const leftS = change.settles_at ? Math.ceil((Date.parse(change.settles_at) - now()) / 1000) : 0;
+  const leftS = change.settles_at ? Math.ceil((Date.parse(change.settles_at) - getServerTime()) / 1000) : 0;
   const progress = `${change.changed} of ${change.affected} members ${change.changed === 1 ? "has" : "have"} it`;
   const mayPromote = change.canary !== "" && change.result !== "paused";
   return h(
@@ -86,43 +86,43 @@ function deploy(each) {
     h(
       "p",
       { class: "title" },
-      mark(TONES[change.result]),
+      buildToneIcon(TONES[change.result]),
       `Configuration ${change.number} ${state}${host && ` on ${host}`}`,
     ),
     h(
       "p",
       { class: "muted reason" },
-      change.result === "paused" ? change.reason : `${change.how} by ${change.by}, ${age(change.at)} ago`,
+      change.result === "paused" ? change.reason : `${change.how} by ${change.by}, ${formatAge(change.at)} ago`,
     ),
     change.step !== "" && h("p", { key: "step" }, change.step),
     h("span", { class: "bar busy", part: change.affected && change.changed / change.affected }),
     h("p", {}, leftS > 0 ? `${progress}; the first must serve for ${leftS} s more` : progress),
-    comparison(each),
+    buildComparison(each),
     mayPromote && !isOwn && h("p", { class: "muted" }, `To promote it, open the web page of ${host}.`),
     h(
       "p",
       { key: "buttons", class: "buttons" },
-      mayPromote && isOwn && actionButton("Promote", () => promote(each), { kind: "primary" }),
-      actionButton(`Go back to ${change.former}`, () => goBack(each)),
+      mayPromote && isOwn && buildActionButton("Promote", () => promote(each), { kind: "primary" }),
+      buildActionButton(`Go back to ${change.former}`, () => goBack(each)),
     ),
   );
 }
 
 /**
- * Return the members with the former configuration beside those with the new one.
+ * Return a table that compares the members on the previous configuration with those on the new one.
  * @param {HostChange} each
  */
-function comparison({ host, change }) {
+function buildComparison({ host, change }) {
   const sides = [false, true].map((isChanged) => {
-    const members = membersWhere(
+    const members = selectMembers(
       (member) =>
         member.cluster_host === host && change.agents.includes(member.agent) && member.is_changed === isChanged,
     );
     const numbers = [
       `${members.filter(({ member }) => member.state === "serving").length} of ${members.length}`,
-      decimal(members.filter(({ member }) => Date.parse(member.failed_at ?? "") > Date.parse(change.at)).length),
-      decimal(mean(members.map(({ name }) => usageOf(name)?.load)), 2),
-      percent(mean(members.map(({ name }) => usageOf(name)?.error_rate))),
+      formatNumber(members.filter(({ member }) => Date.parse(member.failed_at ?? "") > Date.parse(change.at)).length),
+      formatNumber(average(members.map(({ name }) => getUsage(name)?.load)), 2),
+      formatPercent(average(members.map(({ name }) => getUsage(name)?.error_rate))),
     ];
     return h(
       "tr",
@@ -131,8 +131,8 @@ function comparison({ host, change }) {
       numbers.map((text) => h("td", { class: "number" }, text)),
     );
   });
-  const headings = ["Configuration", "Serving", "Failed", "Load", "Errors"].map((title, place) =>
-    h("th", { scope: "col", class: place > 0 && "number" }, title),
+  const headings = ["Configuration", "Serving", "Failed", "Load", "Errors"].map((title, index) =>
+    h("th", { scope: "col", class: index > 0 && "number" }, title),
   );
   return h(
     "table",
@@ -145,13 +145,14 @@ function comparison({ host, change }) {
 /**
  * Send a change, unless another configuration has come while the user was asked.
  * @param {HostChange[]} known
- * @param {Parameters<typeof send>} request
+ * @param {Parameters<typeof sendChange>} request
  */
 function sendIfUnchanged(known, ...request) {
   const numbers = new Map(
-    changes().map(({ host, change }) => [host, `${change.number} ${isUndecided({ host, change })}`]),
+    listChanges().map(({ host, change }) => [host, `${change.number} ${isUndecided({ host, change })}`]),
   );
-  if (known.every((each) => numbers.get(each.host) === `${each.change.number} ${isUndecided(each)}`)) send(...request);
+  if (known.every((each) => numbers.get(each.host) === `${each.change.number} ${isUndecided(each)}`))
+    sendChange(...request);
   else notify(`${request[0]}: nothing was sent, because the configuration has changed meanwhile`, true);
 }
 
@@ -159,7 +160,7 @@ function sendIfUnchanged(known, ...request) {
 async function promote(each) {
   const title = `Promote configuration ${each.change.number}`;
   const effect = h("p", {}, "All other members get it, one after the other.");
-  if (await ask(`${title}?`, effect, answerButton("Promote", "yes"))) {
+  if (await askUser(`${title}?`, effect, buildAnswerButton("Promote", "yes"))) {
     sendIfUnchanged([each], title, "promote", { number: each.change.number });
   }
 }
@@ -169,9 +170,9 @@ async function goBack(each) {
   const { host, change } = each;
   const title = `Go back to configuration ${change.former}${host && ` on ${host}`}`;
   const effect = `Members that have configuration ${change.number} get the previous one. The files stay as they are.`;
-  // `abort` is about the asked host alone.
+  // `abort` affects only the host that serves this page.
   if (host !== cluster.host) await confirmRollback(title, effect, "Go back", { hosts: host });
-  else if (await ask(`${title}?`, h("p", {}, effect), answerButton("Go back", "yes"))) {
+  else if (await askUser(`${title}?`, h("p", {}, effect), buildAnswerButton("Go back", "yes"))) {
     sendIfUnchanged([each], title, "abort", { number: change.number });
   }
 }
@@ -180,57 +181,57 @@ async function goBack(each) {
  * Show the plan of one host's rollback, and send it.
  * @param {string} title
  * @param {string} effect
- * @param {string} verb
+ * @param {string} command
  * @param {Record<string, string>} values
- * @param {string} refusal Why the last answer has not counted.
+ * @param {string} refusal Why the API has refused the previous attempt.
  */
-async function confirmRollback(title, effect, verb, values, refusal = "") {
-  const plan = await read(title, "plan", { ...values, rollback: "true" });
+async function confirmRollback(title, effect, command, values, refusal = "") {
+  const plan = await fetchOrNotify(title, "plan", { ...values, rollback: "true" });
   if (!plan) return;
-  const body = [showRefusal(refusal), h("p", {}, effect), ...showPlan(plan)];
-  if (!(await ask(`${title}?`, body, answerButton(verb, "yes")))) return;
+  const body = [buildRefusal(refusal), h("p", {}, effect), ...buildPlan(plan)];
+  if (!(await askUser(`${title}?`, body, buildAnswerButton(command, "yes")))) return;
   const request = { ...values, digest: plan.digest, wait: values.hosts ? HOST_WAIT_S : 0 };
-  send(title, "rollback", request, (reason) => confirmRollback(title, effect, verb, values, reason));
+  sendChange(title, "rollback", request, (reason) => confirmRollback(title, effect, command, values, reason));
 }
 
-/** @param {string} refusal Why the last answer has not counted. */
+/** @param {string} refusal Why the API has refused the previous attempt. */
 async function rollBack(refusal = "") {
-  // Only the history of a host knows the good configuration before the present one.
-  const history = await read("Roll back", "history");
+  // Only the history of a host knows the good configuration before the current one.
+  const history = await fetchOrNotify("Roll back", "history");
   if (!history) return;
-  const former = history.entries.find((/** @type {any} */ each) => each.in_force)?.former;
-  const planned = await Promise.all(
-    revertible().map(async ({ host, change }) => {
+  const previous = history.entries.find((/** @type {any} */ each) => each.in_force)?.former;
+  const plansByHost = await Promise.all(
+    listRevertibleChanges().map(async ({ host, change }) => {
       /** @type {Plan | undefined} */
-      const plan = await read("Roll back", "plan", { rollback: "true", ...(host ? { hosts: host } : {}) });
+      const plan = await fetchOrNotify("Roll back", "plan", { rollback: "true", ...(host ? { hosts: host } : {}) });
       return plan ? [{ host, change, plan }] : [];
     }),
   );
-  const offered = planned.flat();
+  const offered = plansByHost.flat();
   if (!offered.length) return;
   const choices = offered.flatMap(({ host, change, plan }) => {
-    const step = `from configuration ${change.number} to ${(host === cluster.host && former) || "the last good one before it"}`;
+    const step = `from configuration ${change.number} to ${(host === cluster.host && previous) || "the last good one before it"}`;
     const box = h("input", { type: "checkbox", name: "hosts", value: host, checked: true });
     return [
       host ? h("label", { class: "choice" }, box, `${host}: ${step}`) : h("p", {}, `The cluster goes ${step}.`),
-      ...showPlan(plan),
+      ...buildPlan(plan),
     ];
   });
-  const body = [showRefusal(refusal), ...choices, h("p", {}, ROLLBACK)];
-  const answer = await ask("Roll back?", body, answerButton("Roll back", "yes"));
+  const body = [buildRefusal(refusal), ...choices, h("p", {}, ROLLBACK_EFFECT)];
+  const answer = await askUser("Roll back?", body, buildAnswerButton("Roll back", "yes"));
   const chosen = offered.filter(({ host }) => answer && (!host || answer.getAll("hosts").includes(host)));
   if (!chosen.length) return;
   const digest = chosen.map(({ plan }) => plan.digest).join(".");
   const where = cluster.host ? { hosts: chosen.map(({ host }) => host), wait: HOST_WAIT_S } : {};
-  send("Roll back", "rollback", { ...where, digest }, rollBack);
+  sendChange("Roll back", "rollback", { ...where, digest }, rollBack);
 }
 
 /**
- * Return a document, or show why there is none.
+ * Fetch a document, or show a notice with the error.
  * @param {string} title
  * @param {Parameters<typeof get>} request
  */
-function read(title, ...request) {
+function fetchOrNotify(title, ...request) {
   return get(...request).catch((error) => notify(`${title}: ${error.message}`, true));
 }
 
@@ -238,64 +239,65 @@ function read(title, ...request) {
  * Return the actions of a plan, its steps in their order, and its remarks.
  * @param {Plan} plan
  */
-function showPlan({ actions, steps, remarks = [] }) {
-  const items = actions.slice(0, MOST_ACTIONS).map((each) => {
+function buildPlan({ actions, steps, remarks = [] }) {
+  const items = actions.slice(0, MAX_ACTIONS).map((each) => {
     const effect = [each.step > 0 && `step ${each.step}`, each.effect].filter(Boolean).join(": ");
     const subject = each.host ? `${each.subject}@${each.host}` : each.subject;
     return h("li", {}, h("b", {}, `${each.action} ${subject}`), ` ${each.reason}${effect && ` (${effect})`}`);
   });
-  const notes = [
-    ...(actions.length > MOST_ACTIONS ? [`and ${actions.length - MOST_ACTIONS} more`] : []),
+  const footnotes = [
+    ...(actions.length > MAX_ACTIONS ? [`and ${actions.length - MAX_ACTIONS} more`] : []),
     ...steps.map(({ step, text, host }) => `Step ${step}${host ? ` on ${host}` : ""}: ${text}`),
     ...remarks,
   ];
   return [
     actions.length > 0 && h("ul", { class: "list scroll", tabindex: 0 }, items),
-    ...notes.map((each) => h("p", { class: "muted" }, each)),
+    ...footnotes.map((each) => h("p", { class: "muted" }, each)),
   ];
 }
 
 /** @param {string} refusal */
-function showRefusal(refusal) {
+function buildRefusal(refusal) {
   return refusal !== "" && h("p", { role: "alert" }, h("b", {}, `${refusal[0].toUpperCase()}${refusal.slice(1)}.`));
 }
 
-/** @param {string} refusal Why the last answer has not counted. */
-async function review(refusal = "") {
+/** @param {string} refusal Why the API has refused the previous attempt. */
+async function reviewChanges(refusal = "") {
   /** @type {Plan | undefined} */
-  const plan = await read("Review changes", "plan", cluster.host ? { hosts: "all" } : {});
+  const plan = await fetchOrNotify("Review changes", "plan", cluster.host ? { hosts: "all" } : {});
   if (!plan) return;
   const mayApply = mayOperate() && plan.actions.length > 0;
-  const answer = await ask(
+  const answer = await askUser(
     "Changes in the configuration files",
     [
-      showRefusal(refusal),
+      buildRefusal(refusal),
       plan.actions.length === 0 && h("p", {}, "The files would change nothing."),
-      ...showPlan(plan),
+      ...buildPlan(plan),
       mayApply &&
         cluster.host &&
         h("p", { class: "muted" }, "Hosts change one after the other, while this web page is open."),
     ],
-    mayApply && answerButton(cluster.host ? `Try a canary on ${cluster.host}` : "Try a canary", "canary", ""),
-    mayApply && answerButton("Apply", "apply"),
+    mayApply && buildAnswerButton(cluster.host ? `Try a canary on ${cluster.host}` : "Try a canary", "canary", ""),
+    mayApply && buildAnswerButton("Apply", "apply"),
   );
   // The page's own host is the first of all.
   const [ownDigest] = plan.digest.split(".");
   const where = cluster.host ? { hosts: ["all"], wait: HOST_WAIT_S } : {};
-  if (answer?.get("answer") === "canary") send("Try a canary", "apply", { canary: 1, digest: ownDigest }, review);
-  else if (answer) send("Apply", "apply", { ...where, digest: plan.digest }, review);
+  if (answer?.get("answer") === "canary")
+    sendChange("Try a canary", "apply", { canary: 1, digest: ownDigest }, reviewChanges);
+  else if (answer) sendChange("Apply", "apply", { ...where, digest: plan.digest }, reviewChanges);
 }
 
 /**
  * @param {string} step
- * @param {number} place
+ * @param {number} index
  */
-function numbered(step, place) {
-  return `${place + 1}. ${step}`;
+function formatStep(step, index) {
+  return `${index + 1}. ${step}`;
 }
 
 async function showHistory() {
-  const history = await read("History", "history");
+  const history = await fetchOrNotify("History", "history");
   if (!history) return;
   const items = history.entries
     .reverse()
@@ -303,26 +305,31 @@ async function showHistory() {
       h(
         "li",
         { class: "problem" },
-        mark(TONES[each.result] ?? "idle"),
+        buildToneIcon(TONES[each.result] ?? "idle"),
         h(
           "div",
           {},
           h(
             "p",
             { class: "line" },
-            h("b", {}, `${each.number}: ${each.in_force && each.result === "good" ? "in force" : words(each.result)}`),
+            h(
+              "b",
+              {},
+              `${each.number}: ${each.in_force && each.result === "good" ? "in force" : formatState(each.result)}`,
+            ),
             mayOperate() &&
               each.result === "good" &&
               !each.in_force &&
-              answerButton(`Roll back to ${each.number}`, each.number, ""),
+              buildAnswerButton(`Roll back to ${each.number}`, each.number, ""),
           ),
-          h("p", { class: "muted" }, `${clockTime(each.at)}, ${each.how} by ${each.by}`),
+          h("p", { class: "muted" }, `${formatTime(each.at)}, ${each.how} by ${each.by}`),
           h("p", { class: "reason" }, each.reason || each.actions.join("; ")),
-          each.steps.length > 0 && h("p", { class: "muted" }, `Steps: ${each.steps.map(numbered).join("; ")}`),
+          each.steps.length > 0 && h("p", { class: "muted" }, `Steps: ${each.steps.map(formatStep).join("; ")}`),
         ),
       ),
     );
   const title = cluster.host ? `Configurations of ${cluster.host}` : "Configurations";
-  const number = (await ask(title, h("ul", { class: "list scroll", tabindex: 0 }, items)))?.get("answer");
-  if (number) confirmRollback(`Roll back to configuration ${number}`, ROLLBACK, "Roll back", { number: `${number}` });
+  const number = (await askUser(title, h("ul", { class: "list scroll", tabindex: 0 }, items)))?.get("answer");
+  if (number)
+    confirmRollback(`Roll back to configuration ${number}`, ROLLBACK_EFFECT, "Roll back", { number: `${number}` });
 }

@@ -1,7 +1,7 @@
 // Views describe elements with `h`, and `render` changes only what differs. So focus, selection and scrolling stay.
 // Every text becomes a text node here: no text is ever read as markup.
 
-import { printable } from "./text.js";
+import { escapeUnprintable } from "./text.js";
 
 /**
  * @typedef {Record<string, any>} Props Attributes, handlers (`onclick`), a `key` among siblings, and `part`: a number
@@ -13,70 +13,70 @@ import { printable } from "./text.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** @type {WeakMap<Node, View | string>} */
-const shown = new WeakMap();
+/** @type {WeakMap<Node, View | string>} The view that each node was last rendered from. */
+const viewsByNode = new WeakMap();
 
 /**
- * Describe an element.
+ * Describe an element. The name is the usual one, from hyperscript.
  * @param {string} tag
  * @param {Props} props
  * @param {Child[]} children
  * @returns {View}
  */
 export function h(tag, props, ...children) {
-  return { tag, props, children: present(children) };
+  return { tag, props, children: flattenChildren(children) };
 }
 
 /**
  * Return an element of index.html.
  * @param {string} id
  */
-export function byId(id) {
+export function getElement(id) {
   return /** @type {HTMLElement} */ (document.getElementById(id));
 }
 
 /**
- * Give an element these children.
+ * Update an element so that it has these children.
  * @param {Element} parent
  * @param {Child[]} children
  */
 export function render(parent, ...children) {
-  update(parent, present(children));
+  updateChildren(parent, flattenChildren(children));
 }
 
 /** @param {Child[]} children */
-function present(children) {
+function flattenChildren(children) {
   return /** @type {(View | string)[]} */ (children.flat().filter(Boolean));
 }
 
 /**
  * @param {View | string | undefined} view
- * @param {number} place
+ * @param {number} index
  */
-function keyOf(view, place) {
-  return typeof view === "object" ? `${view.tag} ${view.props.key ?? place}` : `text ${place}`;
+function computeKey(view, index) {
+  return typeof view === "object" ? `${view.tag} ${view.props.key ?? index}` : `text ${index}`;
 }
 
 /**
  * @param {Element} parent
  * @param {(View | string)[]} views
  */
-function update(parent, views) {
+function updateChildren(parent, views) {
   const children = parent.childNodes;
-  const isAlike = (/** @type {View | string} */ view, /** @type {number} */ place) =>
-    keyOf(view, place) === keyOf(shown.get(children[place]), place);
-  if (children.length === views.length && views.every(isAlike)) {
-    for (const [place, view] of views.entries()) patch(children[place], view);
+  const hasSameKey = (/** @type {View | string} */ view, /** @type {number} */ index) =>
+    computeKey(view, index) === computeKey(viewsByNode.get(children[index]), index);
+  if (children.length === views.length && views.every(hasSameKey)) {
+    for (const [index, view] of views.entries()) patchNode(children[index], view);
     return;
   }
-  const unused = new Map(Array.from(children, (node, place) => [keyOf(shown.get(node), place), node]));
-  const nodes = views.map((view, place) => {
-    const node = unused.get(keyOf(view, place)) ?? create(view, parent);
-    unused.delete(keyOf(view, place));
-    patch(node, view);
+  const unusedNodes = new Map(Array.from(children, (node, index) => [computeKey(viewsByNode.get(node), index), node]));
+  const nodes = views.map((view, index) => {
+    const node = unusedNodes.get(computeKey(view, index)) ?? createNode(view, parent);
+    unusedNodes.delete(computeKey(view, index));
+    patchNode(node, view);
     return node;
   });
-  for (const node of unused.values()) node.remove();
+  for (const node of unusedNodes.values()) node.remove();
   let next = parent.firstChild;
   for (const node of nodes) {
     // An element that moves loses the focus, so the others move around it.
@@ -90,22 +90,22 @@ function update(parent, views) {
  * @param {Element} parent
  * @returns {ChildNode}
  */
-function create(view, parent) {
+function createNode(view, parent) {
   if (typeof view === "string") return document.createTextNode("");
-  const isDrawing = view.tag === "svg" || parent.namespaceURI === SVG;
-  return isDrawing ? document.createElementNS(SVG, view.tag) : document.createElement(view.tag);
+  const isSvg = view.tag === "svg" || parent.namespaceURI === SVG;
+  return isSvg ? document.createElementNS(SVG, view.tag) : document.createElement(view.tag);
 }
 
 /**
  * @param {ChildNode} node
  * @param {View | string} view
  */
-function patch(node, view) {
-  const before = shown.get(node);
+function patchNode(node, view) {
+  const before = viewsByNode.get(node);
   if (view === before) return;
-  shown.set(node, view);
+  viewsByNode.set(node, view);
   if (typeof view === "string") {
-    node.nodeValue = printable(view);
+    node.nodeValue = escapeUnprintable(view);
     return;
   }
   const element = /** @type {HTMLElement} */ (node);
@@ -113,7 +113,7 @@ function patch(node, view) {
   for (const name in { ...old, ...view.props }) {
     if (name !== "key" && view.props[name] !== old[name]) setProp(element, name, view.props[name]);
   }
-  update(element, view.children);
+  updateChildren(element, view.children);
 }
 
 /**
@@ -125,5 +125,5 @@ function setProp(element, name, value) {
   if (name.startsWith("on")) Object.assign(element, { [name]: value ?? null });
   else if (name === "part") element.style.setProperty("--part", String(Math.min(1, value ?? 0)));
   else if (value === undefined || value === null || value === false) element.removeAttribute(name);
-  else element.setAttribute(name, value === true ? "" : printable(String(value)));
+  else element.setAttribute(name, value === true ? "" : escapeUnprintable(String(value)));
 }

@@ -1,49 +1,49 @@
 // The live log of the open member. It follows the end, unless the user has scrolled up.
 
-import { follow } from "./api.js";
-import { byId, h, render } from "./dom.js";
-import { clockTime, decimal } from "./text.js";
+import { followStream } from "./api.js";
+import { getElement, h, render } from "./dom.js";
+import { formatNumber, formatTime } from "./text.js";
 
-const FIRST_LINES = 200;
-const MOST_LINES = 1000;
-/** In characters. The rest of a line needs a click, because the layout of long lines takes long. */
-const LONG_LINE = 1000;
-/** The server sends something every 15 s. */
-const SILENCE_MS = 40_000;
-const PAUSE_MS = 100;
+const INITIAL_LINES = 200;
+const MAX_LINES = 1000;
+/** The number of characters that a line shows until a click expands it. The layout of long lines is slow. */
+const MAX_LINE_LENGTH = 1000;
+/** The time without data after which the stream counts as lost. The server sends something every 15 s. */
+const IDLE_TIMEOUT_MS = 40_000;
+const DRAW_DELAY_MS = 100;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are the colours of a terminal
 const COLOURS = /\x1b\[[0-9;]*m/g;
 
-const pane = byId("log");
+const pane = getElement("log");
 /** @type {import("./dom.js").View[]} */
-let shown = [];
-/** Lines of JSON that wait for the next drawing. */
-let unread = /** @type {string[]} */ ([]);
+let lineViews = [];
+/** The lines of JSON that are not rendered yet. */
+let pendingLines = /** @type {string[]} */ ([]);
 let lastKey = 0;
-let state = "";
-let timer = 0;
+let connectionState = "";
+let drawTimer = 0;
 let isFollowing = true;
 
 /**
- * Show the log of a member until the signal ends that.
+ * Show the log of a member until the signal aborts.
  * @param {string} name
  * @param {AbortSignal} signal
  */
 export function followLog(name, signal) {
-  [shown, unread, state, isFollowing] = [[], [], "connecting…", true];
+  [lineViews, pendingLines, connectionState, isFollowing] = [[], [], "connecting…", true];
   draw();
-  follow(
+  followStream(
     "logs",
-    { select: name, lines: String(FIRST_LINES) },
+    { select: name, lines: String(INITIAL_LINES) },
     {
       signal,
-      silenceMs: SILENCE_MS,
+      idleTimeoutMs: IDLE_TIMEOUT_MS,
       onLines(lines) {
-        [unread, state] = [unread.concat(lines).slice(-MOST_LINES), ""];
-        timer ||= setTimeout(draw, shown.length ? PAUSE_MS : 0);
+        [pendingLines, connectionState] = [pendingLines.concat(lines).slice(-MAX_LINES), ""];
+        drawTimer ||= setTimeout(draw, lineViews.length ? DRAW_DELAY_MS : 0);
       },
-      onBreak(error) {
-        state = error.status === 409 ? "no output yet" : `${error.message}; trying again…`;
+      onDisconnect(error) {
+        connectionState = error.status === 409 ? "no output yet" : `${error.message}; trying again…`;
         showState();
       },
     },
@@ -51,22 +51,22 @@ export function followLog(name, signal) {
 }
 
 /** Follow the log if the user is at its end. */
-function notePosition() {
+function onScroll() {
   isFollowing = pane.scrollHeight - pane.scrollTop - pane.clientHeight < 24;
-  if (unread.length && !timer) draw();
+  if (pendingLines.length && !drawTimer) draw();
   else showState();
 }
 
 function showState() {
-  render(byId("log-state"), state || (isFollowing ? "live" : "paused; scroll to the end to continue"));
+  render(getElement("log-state"), connectionState || (isFollowing ? "live" : "paused; scroll to the end to continue"));
 }
 
 function draw() {
-  timer = 0;
+  drawTimer = 0;
   if (isFollowing) {
-    shown = shown.concat(unread.map((each) => line(JSON.parse(each)))).slice(-MOST_LINES);
-    unread = [];
-    render(pane, shown);
+    lineViews = lineViews.concat(pendingLines.map((each) => buildLine(JSON.parse(each)))).slice(-MAX_LINES);
+    pendingLines = [];
+    render(pane, lineViews);
     pane.scrollTop = pane.scrollHeight;
   }
   showState();
@@ -76,25 +76,30 @@ function draw() {
  * @param {{time: string | null, text: string, remarks?: string[]}} entry
  * @returns {import("./dom.js").View}
  */
-function line(entry, key = ++lastKey, limit = LONG_LINE) {
+function buildLine(entry, key = ++lastKey, limit = MAX_LINE_LENGTH) {
   if (entry.remarks) return h("p", { key, class: "remark" }, entry.remarks.join("; "));
-  // Of a progress bar, a terminal shows the last state.
+  // Like a terminal, show only the last state of a progress bar.
   const plain = entry.text.replace(COLOURS, "").replace(/\r$/, "");
   const text = plain.slice(plain.lastIndexOf("\r") + 1);
   const beginning = text.length > limit ? text.slice(0, limit).replace(/\p{Cs}$/u, "") : text;
   const onclick = () => {
-    shown = shown.map((each) => (each.props.key === key ? line(entry, key, Infinity) : each));
+    lineViews = lineViews.map((each) => (each.props.key === key ? buildLine(entry, key, Infinity) : each));
     pane.focus();
-    render(pane, shown);
-    notePosition();
+    render(pane, lineViews);
+    onScroll();
   };
-  const rest = text.length - beginning.length;
+  const hiddenLength = text.length - beginning.length;
   return h(
     "p",
     { key },
-    h("time", {}, entry.time && clockTime(entry.time)),
-    h("span", {}, beginning, rest > 0 && h("button", { type: "button", onclick }, `${decimal(rest)} more characters`)),
+    h("time", {}, entry.time && formatTime(entry.time)),
+    h(
+      "span",
+      {},
+      beginning,
+      hiddenLength > 0 && h("button", { type: "button", onclick }, `${formatNumber(hiddenLength)} more characters`),
+    ),
   );
 }
 
-pane.addEventListener("scroll", notePosition);
+pane.addEventListener("scroll", onScroll);

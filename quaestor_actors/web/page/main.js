@@ -1,19 +1,19 @@
 // Signs in, follows the overview, and draws the panels when it changes.
 
-import { follow, forgetToken, get, setToken, token } from "./api.js";
-import { cluster, take } from "./cluster.js";
+import { followStream, forgetToken, get, getToken, setToken } from "./api.js";
+import { applyOverview, cluster } from "./cluster.js";
 import { showConfiguration } from "./deploy.js";
-import { byId, h, render } from "./dom.js";
+import { getElement, h, render } from "./dom.js";
 import { closeMember, showMember } from "./member.js";
 import { showMembers } from "./members.js";
 import { showGroups, showServices } from "./services.js";
 import { showHosts, showProblems, showVerdict } from "./summary.js";
-import { clockTime, now, zone } from "./text.js";
+import { formatTime, formatZone, getServerTime } from "./text.js";
 
-/** The server sends something every three seconds, and every eight while its root hangs. */
-const SILENCE_MS = 9000;
-const HIDDEN_POLL_MS = 10_000;
-const THEME = "quaestor.theme";
+/** The time without data after which the stream counts as lost. The server sends every 3 s; 8 s if its root hangs. */
+const IDLE_TIMEOUT_MS = 9000;
+const HIDDEN_POLL_INTERVAL_MS = 10_000;
+const THEME_KEY = "quaestor.theme";
 
 let connection = new AbortController();
 let answeredAt = 0;
@@ -21,11 +21,11 @@ let isDrawDue = false;
 
 function draw() {
   isDrawDue = false;
-  if (byId("cluster").hidden) return;
+  if (getElement("cluster").hidden) return;
   showVerdict();
-  byId("cluster").classList.toggle("away", cluster.awaySince !== null);
-  render(byId("clock"), `${clockTime(cluster.awaySince ?? now())} ${zone()}`);
-  byId("sign-out").title = `Signed in as ${cluster.token.name}`;
+  getElement("cluster").classList.toggle("away", cluster.disconnectedSince !== null);
+  render(getElement("clock"), `${formatTime(cluster.disconnectedSince ?? getServerTime())} ${formatZone()}`);
+  getElement("sign-out").title = `Signed in as ${cluster.token.name}`;
   if (!document.hidden) {
     for (const show of [showProblems, showConfiguration, showGroups, showHosts, showMembers, showServices]) show();
   }
@@ -33,7 +33,7 @@ function draw() {
 }
 
 function drawSoon() {
-  // A hidden tab gets no frames, and its title must stay true.
+  // A hidden tab gets no frames, and its title must stay up to date.
   if (document.hidden) {
     draw();
   } else if (!isDrawDue) {
@@ -44,45 +44,45 @@ function drawSoon() {
 
 /** @param {any} overview */
 function onOverview(overview) {
-  take(overview);
-  answeredAt = now();
-  byId("sign-in").hidden = true;
-  byId("cluster").hidden = byId("sign-out").hidden = false;
+  applyOverview(overview);
+  answeredAt = getServerTime();
+  getElement("sign-in").hidden = true;
+  getElement("cluster").hidden = getElement("sign-out").hidden = false;
   drawSoon();
 }
 
 /** @param {import("./api.js").ApiError} error */
-function onBreak(error) {
+function onDisconnect(error) {
   if (error.status === 401) {
     askForToken("This token is not valid.");
-  } else if (byId("cluster").hidden) {
-    render(byId("verdict"), h("span", {}, `No connection: ${error.message}. Trying again…`));
+  } else if (getElement("cluster").hidden) {
+    render(getElement("verdict"), h("span", {}, `No connection: ${error.message}. Trying again…`));
   } else {
-    cluster.awaySince = answeredAt;
+    cluster.disconnectedSince = answeredAt;
     drawSoon();
   }
 }
 
-/** Follow the overview. A hidden tab only asks now and then: a browser opens six connections to one server at most. */
+/** Follow the overview. A hidden tab polls instead: a browser opens six connections to one server at most. */
 function connect() {
   connection.abort();
   connection = new AbortController();
   const { signal } = connection;
-  if (token() === null) return;
+  if (getToken() === null) return;
   if (document.hidden) {
     const poll = () =>
       get("overview").then(
-        (found) => signal.aborted || onOverview(found),
-        (error) => signal.aborted || onBreak(error),
+        (overview) => signal.aborted || onOverview(overview),
+        (error) => signal.aborted || onDisconnect(error),
       );
-    const timer = setInterval(poll, HIDDEN_POLL_MS);
+    const timer = setInterval(poll, HIDDEN_POLL_INTERVAL_MS);
     signal.addEventListener("abort", () => clearInterval(timer));
     poll();
   } else {
     const onLines = (/** @type {string[]} */ lines) => {
       for (const each of lines) onOverview(JSON.parse(each));
     };
-    follow("overview", {}, { signal, silenceMs: SILENCE_MS, onLines, onBreak });
+    followStream("overview", {}, { signal, idleTimeoutMs: IDLE_TIMEOUT_MS, onLines, onDisconnect });
   }
   drawSoon();
 }
@@ -91,78 +91,78 @@ function connect() {
 function askForToken(refusal) {
   connection.abort();
   forgetToken();
-  byId("cluster").hidden = byId("sign-out").hidden = true;
-  byId("sign-in").hidden = false;
-  byId("top").className = "";
+  getElement("cluster").hidden = getElement("sign-out").hidden = true;
+  getElement("sign-in").hidden = false;
+  getElement("top").className = "";
   document.title = "quaestor";
   showMember();
-  render(byId("verdict"));
-  render(byId("clock"));
-  render(byId("refusal"), refusal);
-  byId("token").focus();
+  render(getElement("verdict"));
+  render(getElement("clock"));
+  render(getElement("refusal"), refusal);
+  getElement("token").focus();
 }
 
-/** Take the token out of an address from `quaestor api --page`; return whether there was one. */
-function takeLinkedToken() {
+/** Store the token of a URL from `quaestor api --page`, and remove it from the URL; return whether there was one. */
+function moveLinkedTokenToStorage() {
   const values = new URLSearchParams(location.hash.slice(1));
-  const linked = values.get("token");
-  if (linked === null) return false;
-  setToken(linked, false);
+  const linkedToken = values.get("token");
+  if (linkedToken === null) return false;
+  setToken(linkedToken, false);
   values.delete("token");
   history.replaceState(null, "", `${location.pathname}${values.size ? `#${values}` : ""}`);
   return true;
 }
 
-const systemIsDark = matchMedia("(prefers-color-scheme: dark)");
+const darkSchemeQuery = matchMedia("(prefers-color-scheme: dark)");
 
 function isDark() {
-  return (localStorage.getItem(THEME) ?? (systemIsDark.matches ? "dark" : "light")) === "dark";
+  return (localStorage.getItem(THEME_KEY) ?? (darkSchemeQuery.matches ? "dark" : "light")) === "dark";
 }
 
 function showTheme() {
   document.documentElement.style.colorScheme = isDark() ? "dark" : "light";
-  render(byId("theme"), isDark() ? "Light" : "Dark");
-  byId("theme").setAttribute("aria-label", isDark() ? "Light theme" : "Dark theme");
+  render(getElement("theme"), isDark() ? "Light" : "Dark");
+  getElement("theme").setAttribute("aria-label", isDark() ? "Light theme" : "Dark theme");
 }
 
-byId("theme").addEventListener("click", () => {
+getElement("theme").addEventListener("click", () => {
   // A choice that agrees with the system follows the system again.
-  if (isDark() === systemIsDark.matches) localStorage.setItem(THEME, isDark() ? "light" : "dark");
-  else localStorage.removeItem(THEME);
+  if (isDark() === darkSchemeQuery.matches) localStorage.setItem(THEME_KEY, isDark() ? "light" : "dark");
+  else localStorage.removeItem(THEME_KEY);
   showTheme();
 });
-systemIsDark.addEventListener("change", showTheme);
+darkSchemeQuery.addEventListener("change", showTheme);
 
-byId("sign-in").addEventListener("submit", (event) => {
+getElement("sign-in").addEventListener("submit", (event) => {
   event.preventDefault();
-  const [field, remember] = /** @type {HTMLInputElement[]} */ ([byId("token"), byId("remember")]);
+  const [field, remember] = /** @type {HTMLInputElement[]} */ ([getElement("token"), getElement("remember")]);
   setToken(field.value.trim(), remember.checked);
   field.value = "";
-  render(byId("refusal"));
+  render(getElement("refusal"));
   connect();
 });
-byId("sign-out").addEventListener("click", () => {
+getElement("sign-out").addEventListener("click", () => {
   forgetToken();
-  // Nothing of the cluster stays in the page.
+  // Reload, so that no data of the cluster stays in the page.
   location.replace(location.pathname);
 });
 
 document.addEventListener("keydown", (event) => {
   const isTyping = event.target instanceof HTMLInputElement;
-  if (isTyping || event.ctrlKey || event.metaKey || event.altKey || byId("question").hasAttribute("open")) return;
+  if (isTyping || event.ctrlKey || event.metaKey || event.altKey || getElement("question").hasAttribute("open")) return;
   if (event.key === "Escape") closeMember();
   if (event.key === "/") {
     event.preventDefault();
     closeMember();
     draw();
-    byId("filter").focus();
+    getElement("filter").focus();
   }
 });
 document.addEventListener("visibilitychange", connect);
-addEventListener("hashchange", () => (takeLinkedToken() ? connect() : draw()));
+addEventListener("hashchange", () => (moveLinkedTokenToStorage() ? connect() : draw()));
 setInterval(drawSoon, 1000);
 
 showTheme();
-takeLinkedToken();
-if (token() === null) askForToken("");
+moveLinkedTokenToStorage();
+if (getToken() === null) askForToken("");
 else connect();

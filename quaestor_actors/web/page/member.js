@@ -1,82 +1,101 @@
 // The open member: its reason, actions, last hour, events and log.
 
-import { actionButton, answerButton, ask, confirmAndSend, send } from "./actions.js";
+import { askUser, buildActionButton, buildAnswerButton, confirmAndSend, sendChange } from "./actions.js";
 import { get } from "./api.js";
-import { chart } from "./chart.js";
-import { cluster, mayOperate, membersWhere, OF_JOBS, onHost, shownState, toneOf, usageOf } from "./cluster.js";
-import { byId, h, render } from "./dom.js";
+import { buildChart } from "./chart.js";
+import {
+  chooseTone,
+  cluster,
+  getDisplayState,
+  getUsage,
+  JOB_STATES,
+  mayOperate,
+  qualifyAgent,
+  selectMembers,
+} from "./cluster.js";
+import { getElement, h, render } from "./dom.js";
 import { followLog } from "./log.js";
 import { focusRow } from "./members.js";
-import { mark, openMember, withCommands } from "./parts.js";
-import { age, clockTime, counted, decimal, mebibytes, percent, words } from "./text.js";
+import { buildToneIcon, getOpenMember, highlightCommands } from "./parts.js";
+import {
+  formatAge,
+  formatCount,
+  formatMebibytes,
+  formatNumber,
+  formatPercent,
+  formatState,
+  formatTime,
+} from "./text.js";
 
 /** @typedef {import("./cluster.js").Member} Member */
 
-const EVENTS = 50;
-/** Between two requests for events: after a change of the member, and without one. */
-const EVENTS_PAUSE_MS = 1000;
-const EVENTS_MS = 30_000;
-const USAGE_MS = 30_000;
+const MAX_EVENTS = 50;
+/** The time between two requests for events if the member has changed. */
+const EVENTS_MIN_INTERVAL_MS = 1000;
+/** The time between two requests for events if the member has not changed. */
+const EVENTS_INTERVAL_MS = 30_000;
+const USAGE_INTERVAL_MS = 30_000;
 
 /** Everything about the open member that is not in the overview. */
-class Details {
+class MemberDetails {
   /** @param {string} name */
   constructor(name) {
     this.name = name;
     this.log = /** @type {AbortController | null} */ (null);
     this.wasReachable = true;
     this.samples = /** @type {({at: string} & import("./cluster.js").Usage)[]} */ ([]);
-    this.usageFault = "";
-    this.usageAt = -Infinity;
+    this.usageError = "";
+    this.usageFetchedAt = -Infinity;
     this.events =
       /** @type {{at: string, before: string | null, after: string, reason: string, failed: boolean | null}[]} */ ([]);
-    this.eventsFault = "";
-    this.eventsAt = -Infinity;
-    /** The member when its events were asked for, and the time before. An event may be written after the change. */
-    this.eventsFor = /** @type {(Member | undefined)[]} */ ([]);
+    this.eventsError = "";
+    this.eventsFetchedAt = -Infinity;
+    /** The member as it was at the last two requests for events. An event may be written after its change. */
+    this.membersAtLastFetches = /** @type {(Member | undefined)[]} */ ([]);
   }
 
   /**
-   * Ask for the parts that are due. Events are no stream: a browser opens only six connections to one server.
+   * Fetch the parts that are due. Events are polled, not streamed: a browser opens only six connections to one server.
    * @param {Member | undefined} member
    */
   refresh(member) {
-    const isReachable = cluster.awaySince === null && member?.state !== "unknown";
+    const isReachable = cluster.disconnectedSince === null && member?.state !== "unknown";
     // A stream that began without the member's host never gets its lines.
     const isBack = isReachable && !this.wasReachable;
     if (document.hidden || (isBack && member?.cluster_host !== cluster.host)) this.close();
-    if (isBack) this.usageAt = this.eventsAt = -Infinity;
+    if (isBack) this.usageFetchedAt = this.eventsFetchedAt = -Infinity;
     this.wasReachable = isReachable;
-    if (document.hidden || cluster.awaySince !== null) return;
+    if (document.hidden || cluster.disconnectedSince !== null) return;
     if (!this.log) {
       this.log = new AbortController();
       followLog(this.name, this.log.signal);
     }
     const time = performance.now();
-    if (time - this.usageAt > USAGE_MS) this.askUsage();
-    const hasChanged = this.eventsFor.some((each) => each !== member);
-    if (time - this.eventsAt > (hasChanged ? EVENTS_PAUSE_MS : EVENTS_MS)) this.askEvents(member);
+    if (time - this.usageFetchedAt > USAGE_INTERVAL_MS) this.fetchUsage();
+    const hasChanged = this.membersAtLastFetches.some((each) => each !== member);
+    if (time - this.eventsFetchedAt > (hasChanged ? EVENTS_MIN_INTERVAL_MS : EVENTS_INTERVAL_MS))
+      this.fetchEvents(member);
   }
 
-  async askUsage() {
-    this.usageAt = Infinity;
-    const found = await get("usage", { select: this.name }).catch((error) => ({ error: error.message }));
-    [this.samples, this.usageFault, this.usageAt] = [
-      found.samples ?? this.samples,
-      found.error ?? "",
+  async fetchUsage() {
+    this.usageFetchedAt = Infinity;
+    const reply = await get("usage", { select: this.name }).catch((error) => ({ error: error.message }));
+    [this.samples, this.usageError, this.usageFetchedAt] = [
+      reply.samples ?? this.samples,
+      reply.error ?? "",
       performance.now(),
     ];
     showMember();
   }
 
   /** @param {Member | undefined} member */
-  async askEvents(member) {
-    [this.eventsAt, this.eventsFor] = [Infinity, [member, this.eventsFor[0] ?? member]];
-    const found = await get("events", { select: this.name, lines: String(EVENTS) }).catch((error) => ({
+  async fetchEvents(member) {
+    [this.eventsFetchedAt, this.membersAtLastFetches] = [Infinity, [member, this.membersAtLastFetches[0] ?? member]];
+    const reply = await get("events", { select: this.name, lines: String(MAX_EVENTS) }).catch((error) => ({
       remarks: [error.message],
     }));
-    if (found.events?.length) this.events = found.events.reverse();
-    [this.eventsFault, this.eventsAt] = [found.remarks?.join("; ") ?? "", performance.now()];
+    if (reply.events?.length) this.events = reply.events.reverse();
+    [this.eventsError, this.eventsFetchedAt] = [reply.remarks?.join("; ") ?? "", performance.now()];
     showMember();
   }
 
@@ -86,63 +105,72 @@ class Details {
   }
 }
 
-let details = /** @type {Details | null} */ (null);
+let details = /** @type {MemberDetails | null} */ (null);
 
-/** Close the member, and leave its address. */
+/** Close the member, and remove its name from the URL. */
 export function closeMember() {
-  if (openMember() !== null) location.assign("#");
+  if (getOpenMember() !== null) location.assign("#");
 }
 
-/** Show the member that the page's address names, or none. */
+/** Show the member that the page's URL names, or none. */
 export function showMember() {
-  const name = byId("cluster").hidden ? null : openMember();
+  const name = getElement("cluster").hidden ? null : getOpenMember();
   const before = details?.name ?? null;
   if (name !== before) {
     details?.close();
-    details = name === null ? null : new Details(name);
-    byId("member").hidden = name === null;
-    byId("cluster").classList.toggle("has-member", name !== null);
+    details = name === null ? null : new MemberDetails(name);
+    getElement("member").hidden = name === null;
+    getElement("cluster").classList.toggle("has-member", name !== null);
   }
   if (details) {
     const member = cluster.members.get(details.name);
     details.refresh(member);
-    render(byId("member-facts"), facts(details, member));
-    render(byId("events"), events(details));
+    render(getElement("member-facts"), buildFacts(details, member));
+    render(getElement("events"), buildEventList(details));
   }
   if (name === before) return;
   if (name === null) {
     focusRow(before ?? "");
   } else {
     scrollTo(0, 0);
-    byId("member-name").focus();
+    getElement("member-name").focus();
   }
 }
 
 /**
- * @param {Details} known
+ * @param {MemberDetails} memberDetails
  * @param {Member | undefined} member
  */
-function facts(known, member) {
-  const { name } = known;
-  const shown = member && shownState(name, member);
+function buildFacts(memberDetails, member) {
+  const { name } = memberDetails;
+  const display = member && getDisplayState(name, member);
   const head = h(
     "div",
     { class: "head" },
     h("h2", { id: "member-name", tabindex: -1 }, name),
-    shown && h("p", { class: "state" }, mark(toneOf(name)), `${words(shown.state)} for ${age(shown.since)}`),
+    display &&
+      h(
+        "p",
+        { class: "state" },
+        buildToneIcon(chooseTone(name)),
+        `${formatState(display.state)} for ${formatAge(display.since)}`,
+      ),
     h("button", { key: "close", type: "button", class: "quiet", onclick: closeMember }, "Close"),
   );
   if (!member) return [head, h("p", { class: "empty" }, "The cluster has no member of this name now.")];
-  const process = [member.pid && `pid ${member.pid}`, member.address, counted(member.restarts, "restart")];
+  const process = [member.pid && `pid ${member.pid}`, member.address, formatCount(member.restarts, "restart")];
   const failure = member.reason.includes(member.last_failure) ? "" : `: ${member.last_failure}`;
-  const usage = usageOf(name);
+  const usage = getUsage(name);
   /** @type {[string, import("./dom.js").Child][]} */
   const lines = [
-    ["Why", (shown?.state === "ejected" && usage?.ejection) || member.reason],
-    ["What to do", cluster.problemOf.get(name)?.remedy && withCommands(cluster.problemOf.get(name)?.remedy ?? "")],
-    ["Next", shown?.state !== "ejected" && member.next],
-    ["Errors", typeof usage?.error_rate === "number" && `${percent(usage.error_rate)} of its recent calls`],
-    ["Last failure", member.failed_at ? clockTime(member.failed_at) + failure : "none"],
+    ["Why", (display?.state === "ejected" && usage?.ejection) || member.reason],
+    [
+      "What to do",
+      cluster.problemsByMember.get(name)?.remedy && highlightCommands(cluster.problemsByMember.get(name)?.remedy ?? ""),
+    ],
+    ["Next", display?.state !== "ejected" && member.next],
+    ["Errors", typeof usage?.error_rate === "number" && `${formatPercent(usage.error_rate)} of its recent calls`],
+    ["Last failure", member.failed_at ? formatTime(member.failed_at) + failure : "none"],
     ["Process", process.filter(Boolean).join(" · ")],
   ];
   const list = lines.flatMap(([label, text]) =>
@@ -151,11 +179,11 @@ function facts(known, member) {
   return [
     head,
     mayOperate()
-      ? actions(name, member)
+      ? buildActions(name, member)
       : h("p", { class: "buttons muted" }, `The token ${cluster.token.name} is only for reading.`),
     h("div", { class: "facts scroll", tabindex: 0, role: "group", "aria-label": "Reason" }, h("dl", {}, list)),
-    h("div", { class: "charts" }, charts(known)),
-    known.usageFault && h("p", { class: "muted fault" }, known.usageFault),
+    h("div", { class: "charts" }, buildCharts(memberDetails)),
+    memberDetails.usageError && h("p", { class: "muted fault" }, memberDetails.usageError),
   ];
 }
 
@@ -163,41 +191,48 @@ function facts(known, member) {
  * @param {string} name
  * @param {Member} member
  */
-function actions(name, { agent, cluster_host, state }) {
-  const [select, ofAgent] = [[name], onHost(agent, cluster_host)];
+function buildActions(name, { agent, cluster_host, state }) {
+  const [select, agentSelector] = [[name], qualifyAgent(agent, cluster_host)];
   const isKnown = state !== "unknown";
   const isDown = ["stopped", "failed", "done"].includes(state);
-  /** @type {(verb: string, effect: string, isUsable: boolean) => import("./dom.js").Item} */
-  const command = (verb, effect, isUsable) =>
-    actionButton(verb, () => confirmAndSend(verb, name, effect, verb.toLowerCase(), { select }), {
+  /** @type {(command: string, effect: string, isUsable: boolean) => import("./dom.js").Item} */
+  const buildCommandButton = (command, effect, isUsable) =>
+    buildActionButton(command, () => confirmAndSend(command, name, effect, command.toLowerCase(), { select }), {
       isUsable: isKnown && isUsable,
     });
-  if (OF_JOBS.has(state)) {
+  if (JOB_STATES.has(state)) {
     return h(
       "div",
       { class: "buttons" },
-      actionButton("Run now", () => confirmAndSend("Run", name, "The job runs at once.", "run-now", { select })),
-      actionButton("Start", () => send(`Start ${name}`, "start", { select }), { isUsable: state === "paused" }),
-      command("Stop", "The current run stops. The job does not run again until you start it.", state !== "paused"),
+      buildActionButton("Run now", () => confirmAndSend("Run", name, "The job runs at once.", "run-now", { select })),
+      buildActionButton("Start", () => sendChange(`Start ${name}`, "start", { select }), {
+        isUsable: state === "paused",
+      }),
+      buildCommandButton(
+        "Stop",
+        "The current run stops. The job does not run again until you start it.",
+        state !== "paused",
+      ),
     );
   }
-  const rolling = "Its members restart one after the other. Each waits until the one before it serves.";
+  const rollingEffect = "Its members restart one after the other. Each waits until the one before it serves.";
   return h(
     "div",
     { class: "buttons" },
-    actionButton("Start", () => send(`Start ${name}`, "start", { select }), {
+    buildActionButton("Start", () => sendChange(`Start ${name}`, "start", { select }), {
       isUsable: isDown || state === "drained",
     }),
-    command("Restart", "It finishes its requests, stops, and starts again.", true),
-    command("Drain", "It stays up and gets no new requests, until you start it.", state === "serving"),
-    command("Stop", "It finishes its requests and stops. It stays stopped until you start it.", !isDown),
+    buildCommandButton("Restart", "It finishes its requests, stops, and starts again.", true),
+    buildCommandButton("Drain", "It stays up and gets no new requests, until you start it.", state === "serving"),
+    buildCommandButton("Stop", "It finishes its requests and stops. It stays stopped until you start it.", !isDown),
     h("span", { class: "gap" }),
-    actionButton(
+    buildActionButton(
       "Restart agent",
-      () => confirmAndSend("Restart", ofAgent, rolling, "restart", { select: [ofAgent], rolling: true }),
+      () =>
+        confirmAndSend("Restart", agentSelector, rollingEffect, "restart", { select: [agentSelector], rolling: true }),
       { isUsable: isKnown },
     ),
-    actionButton("Scale agent", () => scale(agent, cluster_host), { isUsable: isKnown }),
+    buildActionButton("Scale agent", () => scaleAgent(agent, cluster_host), { isUsable: isKnown }),
   );
 }
 
@@ -205,44 +240,47 @@ function actions(name, { agent, cluster_host, state }) {
  * @param {string} agent
  * @param {string} host
  */
-async function scale(agent, host) {
-  const name = onHost(agent, host);
-  const present = membersWhere((each) => each.agent === agent && each.cluster_host === host).length;
-  // With no member, the page would have no way to the agent.
-  const field = h("input", { name: "count", type: "number", min: 1, required: true, value: present });
+async function scaleAgent(agent, host) {
+  const name = qualifyAgent(agent, host);
+  const currentCount = selectMembers((each) => each.agent === agent && each.cluster_host === host).length;
+  // With no member, the page would have no link to the agent.
+  const field = h("input", { name: "count", type: "number", min: 1, required: true, value: currentCount });
   const body = [
     h("label", {}, "Members", field),
     h("p", {}, "The number holds until the configuration is read again."),
   ];
-  const count = (await ask(`Scale ${name}`, body, answerButton("Scale", "yes")))?.get("count");
-  if (count) await send(`Scale ${name} to ${count}`, "scale", { agent: name, count: Number(count) });
+  const count = (await askUser(`Scale ${name}`, body, buildAnswerButton("Scale", "yes")))?.get("count");
+  if (count) await sendChange(`Scale ${name} to ${count}`, "scale", { agent: name, count: Number(count) });
 }
 
-/** @param {Details} known */
-function charts({ name, samples }) {
-  /** @type {(field: keyof import("./cluster.js").Usage, title: string, least: number, format: (value: any) => string) => import("./dom.js").View} */
-  const of = (field, title, least, format) => {
+/** @param {MemberDetails} memberDetails */
+function buildCharts({ name, samples }) {
+  /** @type {(field: keyof import("./cluster.js").Usage, title: string, minTop: number, format: (value: any) => string) => import("./dom.js").View} */
+  const buildUsageChart = (field, title, minTop, format) => {
     /** @type {import("./chart.js").Point[]} */
-    const past = samples.flatMap((each) => (each[field] === null ? [] : [[Date.parse(each.at), each[field]]]));
-    return chart({ title, past, present: usageOf(name)?.[field], format, least }, showMember);
+    const history = samples.flatMap((each) => (each[field] === null ? [] : [[Date.parse(each.at), each[field]]]));
+    return buildChart({ title, history, current: getUsage(name)?.[field], format, minTop }, showMember);
   };
   return [
-    of("load", "Load", 1, (value) => decimal(value, 2)),
-    of("memory_bytes", "Memory, MiB", 2 ** 20, mebibytes),
-    of("cpu_percent", "CPU, %", 10, (value) => decimal(value, 1)),
+    buildUsageChart("load", "Load", 1, (value) => formatNumber(value, 2)),
+    buildUsageChart("memory_bytes", "Memory, MiB", 2 ** 20, formatMebibytes),
+    buildUsageChart("cpu_percent", "CPU, %", 10, (value) => formatNumber(value, 1)),
   ];
 }
 
-/** @param {Details} known */
-function events(known) {
-  const items = known.events.map((each, place, all) =>
+/** @param {MemberDetails} memberDetails */
+function buildEventList(memberDetails) {
+  const items = memberDetails.events.map((each, index, all) =>
     h(
       "li",
-      { key: `${each.at} ${all.findIndex(({ at }) => at === each.at) - place}`, class: each.failed && "bad" },
-      h("time", {}, clockTime(each.at)),
-      h("b", {}, words(each.after)),
+      { key: `${each.at} ${all.findIndex(({ at }) => at === each.at) - index}`, class: each.failed && "bad" },
+      h("time", {}, formatTime(each.at)),
+      h("b", {}, formatState(each.after)),
       h("span", {}, each.reason),
     ),
   );
-  return [known.eventsFault && h("p", { class: "muted" }, known.eventsFault), h("ul", { key: "list" }, items)];
+  return [
+    memberDetails.eventsError && h("p", { class: "muted" }, memberDetails.eventsError),
+    h("ul", { key: "list" }, items),
+  ];
 }

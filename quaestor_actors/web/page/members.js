@@ -1,81 +1,92 @@
 // The table of members: those with a problem first. The arrow keys move within it.
 
-import { cluster, membersWhere, shownState, toneOf, usageOf } from "./cluster.js";
-import { byId, h, render } from "./dom.js";
-import { addressOf, errorsCell, loadBar, mark, memberLink, openMember } from "./parts.js";
-import { age, byName, decimal, mebibytes, NOTHING, words } from "./text.js";
+import { chooseTone, cluster, getDisplayState, getUsage, selectMembers } from "./cluster.js";
+import { getElement, h, render } from "./dom.js";
+import {
+  buildErrorsCell,
+  buildLoadBar,
+  buildMemberLink,
+  buildMemberUrl,
+  buildToneIcon,
+  getOpenMember,
+} from "./parts.js";
+import { compareNames, formatAge, formatMebibytes, formatNumber, formatState, MISSING_VALUE } from "./text.js";
 
 /**
  * @typedef {{name: string, member: import("./cluster.js").Member}} Row
  * @typedef {{id: string, title: string, isNumber?: boolean, value?: (row: Row) => number | string}} Column
- * @typedef {[name: string, member: Row["member"], usage: ReturnType<typeof usageOf>, tone: ReturnType<typeof toneOf>,
- *   since: string, reason: string, hasHosts: boolean, hasErrors: boolean, isOpen: boolean,
- *   isCurrent: boolean]} Facts Everything in a row.
+ * @typedef {[name: string, member: Row["member"], usage: ReturnType<typeof getUsage>,
+ *   tone: ReturnType<typeof chooseTone>, since: string, reason: string, hasHosts: boolean, hasErrors: boolean,
+ *   isOpen: boolean, isCurrent: boolean]} Facts All values that a row shows.
  */
 
-/** After a move of the pointer or a key, the rows keep their places for so long. */
-const HOLD_MS = 2500;
-/** Members that restart on purpose keep their places. */
-const RANKS = { bad: 0, unknown: 1, warn: 2, idle: 3, busy: 4, ok: 4 };
+/** The time for which the rows keep their order after a move of the pointer or an arrow key. */
+const FREEZE_ORDER_MS = 2500;
+/** The sort order of tones. `busy` equals `ok`, so that members that restart on purpose keep their places. */
+const RANKS_BY_TONE = { bad: 0, unknown: 1, warn: 2, idle: 3, busy: 4, ok: 4 };
 /** @type {Record<string, number>} */
-const STEPS = { ArrowDown: 1, ArrowUp: -1, PageDown: 10, PageUp: -10, End: Infinity, Home: -Infinity };
+const ROW_STEPS_BY_KEY = { ArrowDown: 1, ArrowUp: -1, PageDown: 10, PageUp: -10, End: Infinity, Home: -Infinity };
 
-/** @type {Column[]} Each value sorts the most telling rows first. */
+/** @type {Column[]} Each value sorts the most important rows first. */
 const COLUMNS = [
   { id: "member", title: "Member", value: () => 0 },
   { id: "host", title: "Host", value: ({ member }) => member.cluster_host },
-  { id: "state", title: "State", value: ({ name, member }) => RANKS[member.state === "done" ? "ok" : toneOf(name)] },
+  {
+    id: "state",
+    title: "State",
+    value: ({ name, member }) => RANKS_BY_TONE[member.state === "done" ? "ok" : chooseTone(name)],
+  },
   {
     id: "since",
     title: "For",
     isNumber: true,
-    value: ({ name, member }) => -Date.parse(shownState(name, member).since),
+    value: ({ name, member }) => -Date.parse(getDisplayState(name, member).since),
   },
   { id: "restarts", title: "Restarts", isNumber: true, value: ({ member }) => -member.restarts },
-  { id: "cpu", title: "CPU %", isNumber: true, value: ({ name }) => -(usageOf(name)?.cpu_percent ?? -1) },
+  { id: "cpu", title: "CPU %", isNumber: true, value: ({ name }) => -(getUsage(name)?.cpu_percent ?? -1) },
   {
     id: "memory",
     title: "Memory",
     isNumber: true,
-    value: ({ name }) => -(usageOf(name)?.memory_bytes ?? -1),
+    value: ({ name }) => -(getUsage(name)?.memory_bytes ?? -1),
   },
-  { id: "load", title: "Load", isNumber: true, value: ({ name }) => -(usageOf(name)?.load ?? -1) },
-  { id: "errors", title: "Errors", isNumber: true, value: ({ name }) => -(usageOf(name)?.error_rate ?? -1) },
+  { id: "load", title: "Load", isNumber: true, value: ({ name }) => -(getUsage(name)?.load ?? -1) },
+  { id: "errors", title: "Errors", isNumber: true, value: ({ name }) => -(getUsage(name)?.error_rate ?? -1) },
   { id: "why", title: "Why" },
 ];
 
-const pane = byId("members");
-const filter = /** @type {HTMLInputElement} */ (byId("filter"));
-let sortedBy = COLUMNS[2];
-let heldUntil = 0;
-/** The place of each row. */
-let places = /** @type {Map<string, number>} */ (new Map());
-/** The one row that Tab reaches. */
-let current = "";
+const pane = getElement("members");
+const filter = /** @type {HTMLInputElement} */ (getElement("filter"));
+let sortColumn = COLUMNS[2];
+let orderFrozenUntil = 0;
+/** The index of each member's row. */
+let indexesByName = /** @type {Map<string, number>} */ (new Map());
+/** The member of the only row that Tab reaches. */
+let tabStopName = "";
 /** @type {WeakMap<Row["member"], {facts: Facts, view: import("./dom.js").View}>} */
-const drawn = new WeakMap();
+const rowCache = new WeakMap();
 
 export function showMembers() {
-  const rows = sorted(filtered());
-  places = new Map(rows.map(({ name }, place) => [name, place]));
-  if (!places.has(current) || !pane.contains(document.activeElement)) {
-    current = places.has(openMember() ?? "") ? (openMember() ?? "") : (rows[0]?.name ?? "");
+  const rows = sortRows(filterRows());
+  indexesByName = new Map(rows.map(({ name }, index) => [name, index]));
+  if (!indexesByName.has(tabStopName) || !pane.contains(document.activeElement)) {
+    tabStopName = indexesByName.has(getOpenMember() ?? "") ? (getOpenMember() ?? "") : (rows[0]?.name ?? "");
   }
   const hasHosts = cluster.hosts.length > 1;
-  const hasErrors = cluster.names.some((name) => usageOf(name)?.error_rate);
+  const hasErrors = cluster.names.some((name) => getUsage(name)?.error_rate);
   const columns = COLUMNS.filter(({ id }) => (hasHosts || id !== "host") && (hasErrors || id !== "errors"));
-  const open = openMember();
-  render(byId("counts"), counts(rows));
+  const open = getOpenMember();
+  render(getElement("counts"), formatStateCounts(rows));
   render(
     pane,
     h(
       "table",
       { class: "rows", "aria-labelledby": "members-title" },
-      h("thead", {}, h("tr", {}, columns.map(heading))),
+      h("thead", {}, h("tr", {}, columns.map(buildHeading))),
       h(
         "tbody",
         {},
-        rows.map((each) => row(each, hasHosts, hasErrors, each.name === open)),
+        rows.map((each) => getRowView(each, hasHosts, hasErrors, each.name === open)),
       ),
     ),
     !rows.length && h("p", { class: "empty" }, filter.value ? "No member matches the filter." : "There is no member."),
@@ -87,71 +98,75 @@ export function showMembers() {
  * @param {string} name
  */
 export function focusRow(name) {
-  (pane.querySelectorAll("a")[places.get(name) ?? -1] ?? filter).focus();
+  (pane.querySelectorAll("a")[indexesByName.get(name) ?? -1] ?? filter).focus();
 }
 
-function filtered() {
-  const wanted = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
-  return membersWhere((member, name) =>
-    wanted.every((word) =>
-      `${name} ${words(shownState(name, member).state)} ${why(name, member)}`.toLowerCase().includes(word),
+function filterRows() {
+  const terms = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
+  return selectMembers((member, name) =>
+    terms.every((word) =>
+      `${name} ${formatState(getDisplayState(name, member).state)} ${explainState(name, member)}`
+        .toLowerCase()
+        .includes(word),
     ),
   );
 }
 
 /** @param {Row[]} rows In the order of their names, which decides among equals. */
-function sorted(rows) {
-  const held = (/** @type {Row} */ { name }) => places.get(name) ?? places.size;
-  const value = performance.now() < heldUntil ? held : (sortedBy.value ?? held);
+function sortRows(rows) {
+  const getFrozenIndex = (/** @type {Row} */ { name }) => indexesByName.get(name) ?? indexesByName.size;
+  const value = performance.now() < orderFrozenUntil ? getFrozenIndex : (sortColumn.value ?? getFrozenIndex);
   return rows
     .map((each) => ({ each, by: value(each) }))
-    .sort(({ by: one }, { by: other }) => (typeof one === "number" ? one - Number(other) : byName(one, String(other))))
+    .sort(({ by: one }, { by: other }) =>
+      typeof one === "number" ? one - Number(other) : compareNames(one, String(other)),
+    )
     .map(({ each }) => each);
 }
 
 /** @param {Row[]} rows */
-function counts(rows) {
+function formatStateCounts(rows) {
   /** @type {Map<string, number>} */
-  const found = new Map();
+  const countsByState = new Map();
   for (const { name, member } of rows) {
-    const { state } = shownState(name, member);
-    found.set(state, (found.get(state) ?? 0) + 1);
+    const { state } = getDisplayState(name, member);
+    countsByState.set(state, (countsByState.get(state) ?? 0) + 1);
   }
-  const inOrder = [...found].sort(
-    ([one], [other]) => Number(other === "serving") - Number(one === "serving") || byName(one, other),
+  const inOrder = [...countsByState].sort(
+    ([one], [other]) => Number(other === "serving") - Number(one === "serving") || compareNames(one, other),
   );
-  return inOrder.map(([state, count]) => `${decimal(count)} ${words(state)}`).join(", ");
+  return inOrder.map(([state, count]) => `${formatNumber(count)} ${formatState(state)}`).join(", ");
 }
 
 /** @param {Column} column */
-function heading(column) {
+function buildHeading(column) {
   const onclick = () => {
-    [sortedBy, heldUntil] = [column, 0];
+    [sortColumn, orderFrozenUntil] = [column, 0];
     showMembers();
   };
   const order = column.isNumber && column.id !== "since" ? "descending" : "ascending";
-  // The open member covers these, so the focus must not go there.
-  const tabindex = column.isNumber && openMember() !== null && -1;
+  // The open member covers these columns, so the focus must not go there.
+  const tabindex = column.isNumber && getOpenMember() !== null && -1;
   return h(
     "th",
     {
       scope: "col",
       class: `${column.id}${column.isNumber ? " number" : ""}`,
-      "aria-sort": column === sortedBy && order,
+      "aria-sort": column === sortColumn && order,
     },
     column.value ? h("button", { type: "button", onclick, tabindex }, column.title) : column.title,
   );
 }
 
 /**
- * Return the reason that is worth reading; a member that is well has none.
+ * Return the reason that is worth reading; a healthy member has none.
  * @param {string} name
  * @param {import("./cluster.js").Member} member
  */
-function why(name, member) {
-  const tone = toneOf(name);
+function explainState(name, member) {
+  const tone = chooseTone(name);
   if (tone === "ok") return "";
-  return cluster.problemOf.get(name)?.why ?? (tone === "warn" ? member.last_failure : member.reason);
+  return cluster.problemsByMember.get(name)?.why ?? (tone === "warn" ? member.last_failure : member.reason);
 }
 
 /**
@@ -161,76 +176,79 @@ function why(name, member) {
  * @param {boolean} hasErrors
  * @param {boolean} isOpen
  */
-function row({ name, member }, hasHosts, hasErrors, isOpen) {
-  const tone = toneOf(name);
-  const lasted = age(shownState(name, member).since);
+function getRowView({ name, member }, hasHosts, hasErrors, isOpen) {
+  const tone = chooseTone(name);
+  const duration = formatAge(getDisplayState(name, member).since);
   // Hundreds of members start together, and their seconds would make the table flicker.
-  const since = tone === "ok" ? lasted.replace(/^\d+ s$/, "< 1 min") : lasted;
+  const since = tone === "ok" ? duration.replace(/^\d+ s$/, "< 1 min") : duration;
   /** @type {Facts} */
   const facts = [
     name,
     member,
-    usageOf(name),
+    getUsage(name),
     tone,
     since,
-    why(name, member),
+    explainState(name, member),
     hasHosts,
     hasErrors,
     isOpen,
-    name === current,
+    name === tabStopName,
   ];
-  const last = drawn.get(member);
-  if (last?.facts.every((each, place) => each === facts[place])) return last.view;
-  const view = rowOf(facts);
-  drawn.set(member, { facts, view });
+  const last = rowCache.get(member);
+  if (last?.facts.every((each, index) => each === facts[index])) return last.view;
+  const view = buildRow(facts);
+  rowCache.set(member, { facts, view });
   return view;
 }
 
 /** @param {Facts} facts */
-function rowOf([name, member, usage, tone, since, reason, hasHosts, hasErrors, isOpen, isCurrent]) {
-  const onclick = () => getSelection()?.isCollapsed && location.assign(addressOf(name));
+function buildRow([name, member, usage, tone, since, reason, hasHosts, hasErrors, isOpen, isCurrent]) {
+  const onclick = () => getSelection()?.isCollapsed && location.assign(buildMemberUrl(name));
   const onfocus = () => {
-    current = name;
+    tabStopName = name;
   };
   const tag = member.is_changed && h("span", { class: "tag", title: "It has the new configuration" }, "new");
-  const memory = usage && [mebibytes(usage.memory_bytes), h("span", { class: "muted" }, " MiB")];
+  const memory = usage && [formatMebibytes(usage.memory_bytes), h("span", { class: "muted" }, " MiB")];
   const link = { tabindex: isCurrent ? 0 : -1, "aria-current": isOpen && "true", onfocus };
   return h(
     "tr",
     { key: name, class: isOpen ? `${tone} open` : tone, onclick },
-    h("th", { scope: "row", class: "member" }, memberLink(name, link, member.member), tag),
+    h("th", { scope: "row", class: "member" }, buildMemberLink(name, link, member.member), tag),
     hasHosts && h("td", { class: "host" }, member.cluster_host),
-    h("td", { class: "state" }, mark(tone), words(shownState(name, member).state)),
+    h("td", { class: "state" }, buildToneIcon(tone), formatState(getDisplayState(name, member).state)),
     h("td", { class: "since number" }, since),
-    h("td", { class: member.restarts ? "restarts number" : "restarts number muted" }, decimal(member.restarts)),
-    h("td", { class: "cpu number" }, decimal(usage?.cpu_percent, 1)),
-    h("td", { class: "memory number" }, memory ?? NOTHING),
-    h("td", { class: "load number" }, loadBar(usage?.load)),
-    hasErrors && errorsCell(usage?.error_rate),
+    h("td", { class: member.restarts ? "restarts number" : "restarts number muted" }, formatNumber(member.restarts)),
+    h("td", { class: "cpu number" }, formatNumber(usage?.cpu_percent, 1)),
+    h("td", { class: "memory number" }, memory ?? MISSING_VALUE),
+    h("td", { class: "load number" }, buildLoadBar(usage?.load)),
+    hasErrors && buildErrorsCell(usage?.error_rate),
     h("td", { class: "why", title: reason || null }, reason),
   );
 }
 
-function hold() {
-  heldUntil = performance.now() + HOLD_MS;
+function freezeOrder() {
+  orderFrozenUntil = performance.now() + FREEZE_ORDER_MS;
 }
 
-pane.addEventListener("pointermove", hold);
-pane.addEventListener("pointerdown", hold);
+pane.addEventListener("pointermove", freezeOrder);
+pane.addEventListener("pointerdown", freezeOrder);
 pane.addEventListener("keydown", (event) => {
-  if (!(event.key in STEPS && event.target instanceof HTMLAnchorElement)) return;
+  if (!(event.key in ROW_STEPS_BY_KEY && event.target instanceof HTMLAnchorElement)) return;
   event.preventDefault();
-  hold();
-  const place = Math.max(0, Math.min(places.size - 1, (places.get(current) ?? 0) + STEPS[event.key]));
-  focusRow([...places.keys()][place]);
+  freezeOrder();
+  const index = Math.max(
+    0,
+    Math.min(indexesByName.size - 1, (indexesByName.get(tabStopName) ?? 0) + ROW_STEPS_BY_KEY[event.key]),
+  );
+  focusRow([...indexesByName.keys()][index]);
   showMembers();
 });
 filter.addEventListener("input", () => {
-  heldUntil = 0;
+  orderFrozenUntil = 0;
   showMembers();
 });
 filter.addEventListener("keydown", (event) => {
   if (event.key !== "ArrowDown" && event.key !== "Enter") return;
   event.preventDefault();
-  focusRow([...places.keys()][0]);
+  focusRow([...indexesByName.keys()][0]);
 });

@@ -1,26 +1,26 @@
 // Small views that several panels use.
 
 import { h } from "./dom.js";
-import { decimal, percent } from "./text.js";
+import { formatNumber, formatPercent } from "./text.js";
 
 /**
- * Return the sign of a tone. The text beside it says the same.
+ * Return the icon of a tone. Screen readers skip it, because the text beside it says the same.
  * @param {import("./cluster.js").Tone} tone
  */
-export function mark(tone) {
+export function buildToneIcon(tone) {
   return h("span", { class: `mark ${tone}`, "aria-hidden": "true" });
 }
 
 /**
- * Return the address that opens a member.
+ * Return the URL that opens a member.
  * @param {string} name
  */
-export function addressOf(name) {
+export function buildMemberUrl(name) {
   return `#${new URLSearchParams({ member: name })}`;
 }
 
-/** Return the member that the page's address opens. */
-export function openMember() {
+/** Return the name of the member that the page's URL opens, or null. */
+export function getOpenMember() {
   return new URLSearchParams(location.hash.slice(1)).get("member");
 }
 
@@ -29,11 +29,11 @@ export function openMember() {
  * @param {string} name
  * @param {import("./dom.js").Props} props
  */
-export function memberLink(name, props = {}, text = name) {
+export function buildMemberLink(name, props = {}, text = name) {
   const slash = text.lastIndexOf("/");
   return h(
     "a",
-    { class: "name", href: addressOf(name), title: name, "aria-label": name, ...props },
+    { class: "name", href: buildMemberUrl(name), title: name, "aria-label": name, ...props },
     h("span", { class: "cut" }, text.slice(0, slash)),
     h("span", {}, text.slice(slash)),
   );
@@ -43,23 +43,23 @@ export function memberLink(name, props = {}, text = name) {
  * Return a load as a bar and a number.
  * @param {number | null | undefined} load
  */
-export function loadBar(load) {
+export function buildLoadBar(load) {
   const bar = typeof load === "number" && h("span", { key: "bar", class: load >= 1 ? "bar warn" : "bar", part: load });
-  return h("span", { class: "load" }, bar, h("span", { key: "number" }, decimal(load, 2)));
+  return h("span", { class: "load" }, bar, h("span", { key: "number" }, formatNumber(load, 2)));
 }
 
 /**
  * Return the cell of an error rate.
  * @param {number | null | undefined} rate
  */
-export function errorsCell(rate) {
-  return h("td", { class: rate ? "errors number" : "errors number muted" }, percent(rate));
+export function buildErrorsCell(rate) {
+  return h("td", { class: rate ? "errors number" : "errors number muted" }, formatPercent(rate));
 }
 
 /**
- * Return advice in which commands stand between backticks.
+ * Return a text with a `code` element for each command that it has between backticks.
  * @param {string} text
  */
-export function withCommands(text) {
-  return text.split(/`(quaestor [^`]+)`/).map((piece, place) => (place % 2 ? h("code", {}, piece) : piece));
+export function highlightCommands(text) {
+  return text.split(/`(quaestor [^`]+)`/).map((piece, index) => (index % 2 ? h("code", {}, piece) : piece));
 }

@@ -1,9 +1,9 @@
-// Numbers, times and users' text, as people read them.
+// Formats numbers, times and users' text for display.
 
-export const NOTHING = "–";
+export const MISSING_VALUE = "–";
 
-// Control characters, and invisible ones that turn the direction of a text or hide in a name.
-const UNSEEN = /(?![\t\n])[\p{Cc}\p{Cs}\u200b\u2028\u2029\u202a-\u202e\u2060\u2066-\u2069\ufeff]/gu;
+// Control characters, and invisible ones that reverse the direction of a text or hide in a name.
+const UNPRINTABLE = /(?![\t\n])[\p{Cc}\p{Cs}\u200b\u2028\u2029\u202a-\u202e\u2060\u2066-\u2069\ufeff]/gu;
 
 let clockAheadMs = 0;
 let utcOffsetS = 0;
@@ -12,9 +12,9 @@ let utcOffsetS = 0;
  * Return a text in which escapes replace control characters, as in the output of commands.
  * @param {string} text
  */
-export function printable(text) {
-  return text.replace(UNSEEN, (letter) => {
-    const code = letter.charCodeAt(0).toString(16);
+export function escapeUnprintable(text) {
+  return text.replace(UNPRINTABLE, (character) => {
+    const code = character.charCodeAt(0).toString(16);
     return code.length <= 2 ? `\\x${code.padStart(2, "0")}` : `\\u${code}`;
   });
 }
@@ -30,7 +30,7 @@ export function setClock(time, offsetS) {
 }
 
 /** Return the server's time, in milliseconds since the epoch. */
-export function now() {
+export function getServerTime() {
   return Date.now() + clockAheadMs;
 }
 
@@ -38,15 +38,17 @@ export function now() {
  * Return a time of day, with the date if it is not today.
  * @param {string | number} time
  */
-export function clockTime(time) {
-  const [local, today] = [new Date(time).getTime(), now()].map((ms) => new Date(ms + utcOffsetS * 1000).toISOString());
+export function formatTime(time) {
+  const [local, today] = [new Date(time).getTime(), getServerTime()].map((ms) =>
+    new Date(ms + utcOffsetS * 1000).toISOString(),
+  );
   return local.slice(0, 10) === today.slice(0, 10)
     ? local.slice(11, 19)
     : `${local.slice(0, 10)} ${local.slice(11, 19)}`;
 }
 
 /** Return the name of the server's zone: `UTC+01:00`. */
-export function zone() {
+export function formatZone() {
   const offset = new Date(Math.abs(utcOffsetS) * 1000).toISOString().slice(11, 16);
   return utcOffsetS ? `UTC${utcOffsetS < 0 ? "−" : "+"}${offset}` : "UTC";
 }
@@ -55,14 +57,14 @@ export function zone() {
  * Return the time since a moment in one unit, so that it seldom changes.
  * @param {string} since
  */
-export function age(since) {
-  const seconds = Math.max(0, (now() - Date.parse(since)) / 1000);
+export function formatAge(since) {
+  const seconds = Math.max(0, (getServerTime() - Date.parse(since)) / 1000);
   if (seconds < 60) return `${Math.floor(seconds)} s`;
   if (seconds < 2 * 3600) return `${Math.floor(seconds / 60)} min`;
   return seconds < 2 * 86400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} d`;
 }
 
-const FORMATS = [0, 1, 2].map(
+const NUMBER_FORMATS = [0, 1, 2].map(
   (digits) => new Intl.NumberFormat("en", { minimumFractionDigits: digits, maximumFractionDigits: digits }),
 );
 
@@ -70,24 +72,24 @@ const FORMATS = [0, 1, 2].map(
  * Return a number that may be missing, with up to two digits after the point.
  * @param {number | null | undefined} value
  */
-export function decimal(value, digits = 0) {
-  return value === null || value === undefined ? NOTHING : FORMATS[digits].format(value);
+export function formatNumber(value, digits = 0) {
+  return value === null || value === undefined ? MISSING_VALUE : NUMBER_FORMATS[digits].format(value);
 }
 
 /**
  * Return an error rate that may be missing.
  * @param {number | null | undefined} rate From 0 to 1.
  */
-export function percent(rate) {
-  return typeof rate === "number" ? `${decimal(100 * rate, rate > 0 && rate < 0.1 ? 1 : 0)}%` : NOTHING;
+export function formatPercent(rate) {
+  return typeof rate === "number" ? `${formatNumber(100 * rate, rate > 0 && rate < 0.1 ? 1 : 0)}%` : MISSING_VALUE;
 }
 
 /**
  * Return bytes as MiB. One unit for all keeps a column comparable.
  * @param {number | null | undefined} bytes
  */
-export function mebibytes(bytes) {
-  return decimal(bytes === null || bytes === undefined ? null : bytes / 2 ** 20, 1);
+export function formatMebibytes(bytes) {
+  return formatNumber(bytes === null || bytes === undefined ? null : bytes / 2 ** 20, 1);
 }
 
 /**
@@ -95,17 +97,17 @@ export function mebibytes(bytes) {
  * @param {number} count
  * @param {string} noun
  */
-export function counted(count, noun) {
-  return `${decimal(count)} ${noun}${count === 1 ? "" : "s"}`;
+export function formatCount(count, noun) {
+  return `${formatNumber(count)} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 /**
- * Return the name of a state for people.
+ * Return the name of a state with spaces for its underscores.
  * @param {string} state
  */
-export function words(state) {
+export function formatState(state) {
   return state.replaceAll("_", " ");
 }
 
 /** Compare names so that `Worker/2` comes before `Worker/10`. */
-export const byName = new Intl.Collator("en", { numeric: true }).compare;
+export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
