@@ -103,7 +103,7 @@ function buildDeployCard(each) {
       "p",
       { key: "buttons", class: "buttons" },
       mayPromote && isOwn && buildActionButton("Promote", () => promote(each), { kind: "primary" }),
-      buildActionButton(`Go back to ${change.former}`, () => goBack(each)),
+      buildActionButton(`Go back to ${change.former}`, () => revertDeploy(each)),
     ),
   );
 }
@@ -166,7 +166,7 @@ async function promote(each) {
 }
 
 /** @param {HostChange} each */
-async function goBack(each) {
+async function revertDeploy(each) {
   const { host, change } = each;
   const title = `Go back to configuration ${change.former}${host && ` on ${host}`}`;
   const effect = `Members that have configuration ${change.number} get the previous one. The files stay as they are.`;
