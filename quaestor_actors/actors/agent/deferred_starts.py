@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from quaestor_actors.actors.agent.member_orphans import KILL_TIMEOUT_S, MemberOrphans
-from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.member_processes import MemberExit, MemberProcesses
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.environment import PortOperations
+from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.launch import build_launch_spec, compute_fingerprints
+from quaestor_actors.core.agent.replacement import predict_immediate_starts
 from quaestor_actors.core.agent.state import AgentState, Event, MemberFactReported
 from quaestor_actors.core.hosts import floating_step
 from quaestor_actors.core.hosts.floating_step import FloatingStep
@@ -23,28 +24,39 @@ from quaestor_actors.core.member.state import (
     StartDeferred,
     strip_successor_suffix,
 )
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec
+
+WAKE_KEY = "ports"
+PORT_POLL_INTERVAL_S = 0.05
+"""The interval between two checks of a port that a start waits for: nothing reports that it has become free.
+
+The children of a member may keep the port a moment longer than the member.
+"""
+
+SpawnResults = Mapping[SpawnProcess, MemberFactReported]
+"""The result of each start that was performed before the decision that asks for it."""
 
 
 class DeferredStarts:
     """The member starts of one agent. They may wait for a port, for the end of orphans, or for another host."""
 
     def __init__(
-        self, specs: AgentSpecifications, processes: MemberProcesses, orphans: MemberOrphans, ports: PortOperations
+        self, owner: TreeActor, specs: AgentSpecifications, processes: MemberProcesses, orphans: MemberOrphans
     ) -> None:
-        """Store the other parts of the supervisor."""
+        """Store the other parts. The owner gets `WAKE_KEY` while a start waits for a port."""
+        self._owner = owner
         self._specs = specs
         self._processes = processes
         self._orphans = orphans
-        self._ports = ports
         self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeld] = {}
         self.step = FloatingStep()
 
     @property
     def _step_member_id(self) -> str:
-        return f"{self._specs.plan.spec.agent_type}/1"
+        return str(MemberName.build(self._specs.plan.spec.agent_type, 1))
 
-    def start(self, effect: SpawnProcess, group: AgentState) -> Fact:
+    def start(self, effect: SpawnProcess, group: AgentState) -> MemberFactReported:
         """Start a member's process, unless it has to wait or is not needed."""
         spec = self._specs.select_start_spec(effect.member_id, group)
         fact: Fact | None = self._defer_for_orphans(effect, spec)
@@ -54,18 +66,18 @@ class DeferredStarts:
         fact = fact or self._processes.spawn(effect, spec, group.all_processes if spec.ports else ())
         if isinstance(fact, StartDeferred | PortHeld):
             self._deferred_spawns[effect] = fact
-        return fact
+        return MemberFactReported(member_id=effect.member_id, fact=fact)
 
-    @property
-    def awaits_port(self) -> bool:
-        """Whether `retry_deferred` must be called periodically, because nothing reports that a port has become free."""
-        return any(isinstance(each, PortHeld) for each in self._deferred_spawns.values())
+    def start_replacements(self, exits: Iterable[MemberExit], group: AgentState, now: float) -> SpawnResults:
+        """Start the replacements that the decision on these exits will ask for, and return the facts about them."""
+        facts = {each.member_id: each.fact for each in exits}
+        starts = predict_immediate_starts(group, facts, now, self._specs.plan.rules)
+        return {effect: self.start(effect, group) for effect in starts}
 
     def end_orphans(self, effect: EndOrphans) -> None:
         """End the orphans of a stopped member. With `neverRunTwice`, search for them at once."""
-        spec = self._specs.plan.spec
-        if spec.never_run_twice and effect.incarnation is None:
-            self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else signal.Signals[spec.stop.signal])
+        if self._specs.plan.spec.never_run_twice and effect.incarnation is None:
+            self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else self._specs.stop_signal)
         else:
             self._orphans.request_cleanup(effect)
 
@@ -103,10 +115,8 @@ class DeferredStarts:
         if is_step and (member := group.members.get(self._step_member_id)) is not None:
             self.step = floating_step.apply_events(self.step, member, events, now, self._specs.plan.rules)
 
-    def retry_deferred(
-        self, group: AgentState, start: Callable[[SpawnProcess], MemberFactReported]
-    ) -> list[MemberFactReported]:
-        """Retry the deferred starts with `start`, and return the new facts about them. Call this after decisions."""
+    def retry_deferred(self, group: AgentState) -> list[MemberFactReported]:
+        """Retry the deferred starts, and return the new facts about them. Call this after decisions."""
         waiting, self._deferred_spawns, facts = self._deferred_spawns, {}, []
         for effect, before in waiting.items():
             if not self._is_still_wanted(effect, group):
@@ -114,16 +124,18 @@ class DeferredStarts:
                 facts.append(MemberFactReported(member_id=effect.member_id, fact=failed))
             elif isinstance(before, PortHeld) and self._is_port_taken(effect, group, before.port):
                 self._deferred_spawns[effect] = before
-            elif (found := start(effect)).fact != before:
+            elif (found := self.start(effect, group)).fact != before:
                 facts.append(found)
         if not facts:
             self.step = floating_step.drop_unused_claim(
                 self.step, self._specs.plan.step_permit, group.members.get(self._step_member_id)
             )
+            if any(isinstance(each, PortHeld) for each in self._deferred_spawns.values()):
+                self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + PORT_POLL_INTERVAL_S)
         return facts
 
     def _is_port_taken(self, effect: SpawnProcess, group: AgentState, port: int) -> bool:
-        return self._ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
+        return self._owner.env.ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
 
     def _is_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
         """Return whether a member still waits for this start, and no other specification has come meanwhile."""

@@ -9,30 +9,32 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.core.agent.rolling import list_outdated_members
 from quaestor_actors.core.agent.state import AgentState, Event, GateClosed, GateOpened
 from quaestor_actors.core.member.state import SupervisedMember
-from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, build_agent_report
 
-WAKE_KEY = "needs"
+WAKE_KEY = "prerequisites"
 POLL_INTERVAL_S = 2.0
 
 
 class AgentGate:
     """The gate of one agent; its methods return the events for the agent's group."""
 
-    def __init__(self, owner: TreeActor, *, is_open: bool) -> None:
+    def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, is_open: bool) -> None:
         """Create the gate without checking the machine.
 
         Args:
             owner: the agent's supervisor, which gets `WAKE_KEY` while something is missing.
+            specs: the agent's specifications.
             is_open: whether the agent's dependencies are met.
         """
         self._owner = owner
+        self._specs = specs
         self._are_dependencies_met = is_open
         self.blocking_reason = ""
         """The sentence that names a missing prerequisite, or says why the root holds the agent; else empty."""
@@ -48,14 +50,23 @@ class AgentGate:
         self._are_dependencies_met = True
         return () if self.blocking_reason else (GateOpened(),)
 
-    def check_prerequisites(
-        self, spec: AgentSpec, *, previous: AgentSpec | None = None, hold_reason: str = ""
-    ) -> tuple[Event, ...]:
-        """Check that the machine has the prerequisites; call this before members may start, and at `WAKE_KEY`.
+    def check_prerequisites(self) -> tuple[Event, ...]:
+        """Check that the machine has the prerequisites; call this before members may start, and at `WAKE_KEY`."""
+        plan = self._specs.plan
+        if not self.blocking_reason or start_prerequisites.locate_executable(plan.spec) is plan.spec:
+            return self.check_new_plan()
+        # The program has appeared in another of its possible places.
+        self._specs.apply_plan(plan)
+        return (*self.check_new_plan(), self._specs.build_reconfigured_event())
 
-        During a trial, members may start if the machine has everything for either specification. They never start
-        while the root gives a reason in `hold_reason`.
+    def check_new_plan(self) -> tuple[Event, ...]:
+        """Check the prerequisites of a plan whose programs are located already.
+
+        During a trial, members may start if the machine has everything for either specification. If only the new one
+        misses a prerequisite, its trial fails, and members continue with the last good one. If only the previous one
+        does, the new one is the remedy. Members never start while the root gives a `hold_reason`.
         """
+        spec, previous, hold_reason = self._specs.plan.spec, self._specs.plan.previous, self._specs.plan.hold_reason
         can_run_previous = previous is not None and not self._owner.env.make(
             start_prerequisites.describe_missing_prerequisite, previous
         )
@@ -73,11 +84,12 @@ class AgentGate:
         self._owner.log.info("%s has everything that it needs", spec.agent_type)
         return (GateOpened(),) if self._are_dependencies_met else ()
 
-    def build_report(self, group: AgentState, *, is_one_off: bool) -> AgentReport:
+    def build_report(self, group: AgentState) -> AgentReport:
         """Return the agent's state for the root.
 
         If only a prerequisite is missing, the agent counts as running: other agents may depend on members that serve.
         """
+        is_one_off = self._specs.plan.rules.is_one_off
         awaits_only_prerequisites = (
             self._are_dependencies_met and self.blocking_reason and group.phase is AgentPhase.WAITING
         )

@@ -9,7 +9,7 @@ from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.rules import STARTS_PER_CPU
 from quaestor_actors.core.agent.start_slots import StartSlots
 
-WAKE_KEY = "turn"
+WAKE_KEY = "start slot"
 
 
 class HostStartLimiter:

@@ -18,6 +18,7 @@ from quaestor_actors.core.job import formatting, runs
 from quaestor_actors.core.job.record import JobHistory, JobRun, format_job_record, parse_job_record, restore_record
 from quaestor_actors.core.job.runs import JobDecisionInputs, JobRules, JobState
 from quaestor_actors.core.member.state import Effect
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import JobSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -55,7 +56,7 @@ class JobRuns:
         """Take the job's rules and token from a plan, and load the record if necessary."""
         agent, is_floating = plan.spec, plan.spec.floating is not None
         self._rules = JobRules(
-            member_id=f"{agent.agent_type}/1",
+            member_id=str(MemberName.build(agent.agent_type, 1)),
             spec=spec,
             zone=load_time_zone(spec.time_zone),
             member_rules=plan.rules,

@@ -18,8 +18,8 @@ from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.member.state import EndOrphans, strip_successor_suffix
 from quaestor_actors.core.process_id import ProcessId
 
-WAKE_KEY = "remains"
-SCAN_KEY = "look for remains"
+WAKE_KEY = "orphans"
+SCAN_KEY = "orphan scan"
 SCAN_INTERVAL_S = 0.1
 KILL_TIMEOUT_S = 3.0
 """The time from the stop signal to SIGKILL.
@@ -77,7 +77,7 @@ class MemberOrphans:
             return
         directory = f"{Path(self._agent_tag).parent}/"
         start = f"{self._agent_tag.removeprefix(directory)} "
-        found = self._owner.compute_once_per_handler(("remains", directory), lambda: self._scan_for_orphans(directory))
+        found = self._owner.compute_once_per_handler(("orphans", directory), lambda: self._scan_for_orphans(directory))
         if found is None:
             self._owner.wake_at(SCAN_KEY, self._owner.get_shared_part(_ScanSchedule).next_at)
             return

@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.agent.member_outputs import LastOutput, MemberOutputs
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.adapters.members.launching import look_up_account
@@ -20,8 +20,10 @@ from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProce
 from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.agent.adoption import FoundProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec, has_uniform_launch_spec
+from quaestor_actors.core.agent.state import AgentState, MemberFactReported
 from quaestor_actors.core.member.limits import CgroupLimits
 from quaestor_actors.core.member.state import (
+    CpuWaitMeasured,
     Fact,
     ForeignProcessFound,
     MemoryMeasured,
@@ -38,10 +40,8 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
-
-if TYPE_CHECKING:
-    from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,40 +58,31 @@ class MemberExit:
     """
 
 
-ExitHandler = Callable[[MemberExit], None]
-
-
 class MemberProcesses:
     """The live processes of one agent's members, by member id."""
 
     def __init__(
         self,
         owner: CarriedActor,
+        specs: AgentSpecifications,
         *,
-        spec: AgentSpec,
         environment: Mapping[str, str],
         log_directory: Path,
         ring: EventRing,
         tag: str,
-        on_exit: ExitHandler,
-        mask_secrets: Callable[[str], str],
     ) -> None:
         """Create the object without any processes.
 
         Args:
             owner: the agent's supervisor, which watches the processes' descriptors.
-            spec: the agent's specification; the attribute may be replaced at any time.
+            specs: the agent's specifications.
             environment: the variables that members inherit.
             log_directory: the directory for their output.
             ring: the agent's events.
             tag: the agent's part of its members' environment tags, unique on this machine: the path of its state file.
                 The file `floating.term` in the same directory says which floating members this host may run.
-            on_exit: called after the end of each process.
-            mask_secrets: returns a line of a member's output without secrets.
         """
-        self.spec = spec
-        self.control_plane: ControlPlaneTarget | None = None
-        """The control plane at which members find services by xDS. A new value applies from the next start on."""
+        self._specs = specs
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
         """The last specification whose members are all started alike, with their common launch specification."""
         self._owner = owner
@@ -102,8 +93,8 @@ class MemberProcesses:
         self._control_groups = owner.get_shared_part(SharedHostMonitor).get_control_groups(Path(tag).parent)
         self._agent_tag = tag
         self._term_file = TermFile(Path(tag).parent)
-        self._on_exit = on_exit
-        self._mask_secrets = mask_secrets
+        self._exits: list[MemberExit] = []
+        """The ends of processes since the last `take_exits`."""
         self._processes: dict[str, WatchedProcess] = {}
         self._new_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
         """The members whose output `follow_outputs` has to follow: their processes, and the status of their logs."""
@@ -111,6 +102,10 @@ class MemberProcesses:
         """The members to which this supervisor has sent SIGKILL."""
         self._last_tags: dict[str, str] = {}
         """The environment tag of each member's last process."""
+
+    @property
+    def _spec(self) -> AgentSpec:
+        return self._specs.plan.spec
 
     # Starting and finding
 
@@ -120,7 +115,7 @@ class MemberProcesses:
         number = MemberName.parse(name).number
         launch = self._get_launch_spec(spec, number)
         if (
-            self.spec.floating is not None
+            self._spec.floating is not None
             and (refusal := self._explain_start_refusal(number, launch.token)) is not None
         ):
             return SpawnFailed(incarnation=effect.incarnation, reason=refusal)
@@ -165,7 +160,7 @@ class MemberProcesses:
 
     def _build_environment(self, member: str, launch: LaunchSpec) -> Mapping[str, str]:
         """Return the variables that a member inherits, with the bootstrap of xDS unless there is one already."""
-        if self.control_plane is None:
+        if (control_plane := self._specs.plan.control_plane) is None:
             return self._environment
         from quaestor_actors.core.xds.bootstrap import (  # noqa: PLC0415
             BOOTSTRAP_FILE_VARIABLE,
@@ -179,7 +174,7 @@ class MemberProcesses:
             *dict(launch.secrets),
         }:
             return self._environment
-        return {**self._environment, **build_bootstrap_variable(self.control_plane, member)}
+        return {**self._environment, **build_bootstrap_variable(control_plane, member)}
 
     def _can_share_port(self, other: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
         """Return whether a member's two processes may listen on one port, and a health check can tell them apart."""
@@ -209,7 +204,7 @@ class MemberProcesses:
         if token is None:
             return "it must not run on this host"
         return self._term_file.explain_start_refusal(
-            Slot(self.spec.agent_type, number), token, now=self._env.boot_clock()
+            Slot(self._spec.agent_type, number), token, now=self._env.boot_clock()
         )
 
     def _handle_taken_port(self, effect: SpawnProcess, port: int, others: Iterable[SupervisedMember]) -> Fact:
@@ -221,7 +216,7 @@ class MemberProcesses:
             self._env.ports.holder_of(port),
             strip_successor_suffix(effect.member_id) != effect.member_id,
         )
-        if self.spec.probe.kind is ProbeKind.NONE or self.spec.floating is not None or is_successor:
+        if self._spec.probe.kind is ProbeKind.NONE or self._spec.floating is not None or is_successor:
             # A floating member never adopts a foreign process: the host must know its start, and end it in time.
             return SpawnFailed(incarnation=effect.incarnation, reason=f"port {port} is taken by {holder.description}")
         found = None if holder.pid is None else self._env.processes.watch_pid(holder.pid)
@@ -308,6 +303,11 @@ class MemberProcesses:
         for member_id, (process, found) in new.items():
             self._outputs.follow_output(member_id, process, found)
 
+    def take_exits(self) -> list[MemberExit]:
+        """Return the ends of processes since the last call."""
+        exits, self._exits = self._exits, []
+        return exits
+
     def _on_process_exited(self, member_id: str, incarnation: int) -> None:
         watched = self._processes.pop(member_id)
         self._owner.unwatch(watched.pidfd)
@@ -332,17 +332,16 @@ class MemberProcesses:
             known = ending if was_killed else self._memory_kills.explain_exit(ending, watched.process.pid)
             return self._add_exit_details(fact, known, output)
 
-        self._on_exit(MemberExit(member_id=member_id, fact=fact, explain=explain))
+        self._exits.append(MemberExit(member_id=member_id, fact=fact, explain=explain))
 
     def _add_exit_details(self, fact: ProcessExited, ending: ProcessExit, output: LastOutput) -> ProcessExited:
         try:
             reason = output.explain_ending(ending)
-            if fact.is_normal and self.spec.job is None:
+            if fact.is_normal and self._spec.job is None:
                 return replace(fact, reason=reason)
-            error = (
-                "" if fact.is_normal else output.find_error_line(ending, self._mask_secrets, now=self._env.wall_clock())
-            )
-            return replace(fact, reason=reason, error=error, output=output.read_last_line(self._mask_secrets))
+            mask = self._specs.mask_secrets
+            error = "" if fact.is_normal else output.find_error_line(ending, mask, now=self._env.wall_clock())
+            return replace(fact, reason=reason, error=error, output=output.read_last_line(mask))
         finally:
             output.close()
 
@@ -351,7 +350,7 @@ class MemberProcesses:
 
         It is empty if there is none, or if the process may take the member's place on its port.
         """
-        if self.spec.ports and self.spec.probe.kind is not ProbeKind.NONE and not self.spec.never_run_twice:
+        if self._spec.ports and self._spec.probe.kind is not ProbeKind.NONE and not self._spec.never_run_twice:
             return ""
         left = self._env.processes.find_remains(f"{self._agent_tag} {member_id} {incarnation} ")
         return next((f"pid {each.pid}" for each in left), "")
@@ -360,7 +359,7 @@ class MemberProcesses:
         # The cluster did not start this process, so the rest of its group keeps running.
         self.release(member_id)
         fact = ProcessExited(incarnation=incarnation, reason="the adopted process ended")
-        self._on_exit(MemberExit(member_id=member_id, fact=fact, explain=lambda: fact))
+        self._exits.append(MemberExit(member_id=member_id, fact=fact, explain=lambda: fact))
 
     def switch_to_successor(self, name: str, incarnations: tuple[int, int]) -> None:
         """Give a member's successor the member's name, and the previous process the successor's name.
@@ -409,16 +408,27 @@ class MemberProcesses:
 
     # Regular checks
 
-    def measure_memory(self, members: Mapping[str, SupervisedMember]) -> list[tuple[str, MemoryMeasured]]:
+    def measure_memory(self, members: Mapping[str, SupervisedMember]) -> list[MemberFactReported]:
         """Return the memory of every member that has a process."""
         measured = []
         for name, watched in self._processes.items():
             used = self._env.processes.rss_bytes(watched.process.pid)
             if used is not None and name in members:
                 fact = MemoryMeasured(incarnation=members[name].incarnation, resident_bytes=used)
-                measured.append((name, fact))
+                measured.append(MemberFactReported(member_id=name, fact=fact))
+        return measured
+
+    def measure_cpu_waits(self, group: AgentState) -> list[MemberFactReported]:
+        """Return how long the members that should serve by now have waited for a CPU."""
+        now, measured = self._env.clock(), []
+        for member in group.all_processes:
+            is_late = member.state is MemberState.STARTING and member.deadline is not None and member.deadline <= now
+            if is_late and member.process is not None:
+                waited_s = self._env.measure_longest_cpu_wait_s(member.process.pid)
+                fact = CpuWaitMeasured(incarnation=member.incarnation, waited_s=waited_s)
+                measured.append(MemberFactReported(member_id=member.member_id, fact=fact))
         return measured
 
     def poll_logs(self) -> None:
         """Repair log files that were renamed or removed, and rotate files that are too large."""
-        self._outputs.poll_logs(self.spec.output)
+        self._outputs.poll_logs(self._spec.output)

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import islice
 
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.offers import OffersReply, OffersWanted
 from quaestor_actors.core.agent import failing_calls
 from quaestor_actors.core.agent.failing_calls import CALL_POLL_INTERVAL_S, CallCountSnapshot, WatchedLocation
 from quaestor_actors.core.agent.offers import OfferAnswer
 from quaestor_actors.core.agent.state import AgentState, CallsCounted, OffersAnswered
-from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.offer_question import DEPARTED_MEMBERS_ADDRESS, MAX_REPLACED_ADDRESSES, OfferQuestion
 from quaestor_actors.core.states import MemberState
@@ -31,12 +30,11 @@ MAX_PROCESSES_PER_REQUEST = 32
 class OfferRequests:
     """The offer requests of one agent. At most one is pending."""
 
-    def __init__(
-        self, owner: TreeActor, list_registrations: Callable[[SupervisedMember], tuple[Registration, ...]]
-    ) -> None:
-        """Take the agent's supervisor, which gets `WAKE_KEY`, and a function that returns a process's registrations."""
+    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
+        """Take the agent's supervisor, which gets `WAKE_KEY`. Nothing is sent before `enable`."""
         self._owner = owner
-        self._list_registrations = list_registrations
+        self._specs = specs
+        self._is_enabled = False
         self._request_number = 0
         self._question_counts: dict[tuple[str, int], int] = {}
         """The names and incarnations of the processes in the last request, each with the number of its questions."""
@@ -46,13 +44,16 @@ class OfferRequests:
         self._is_request_pending = False
         self._due_at = 0.0
 
-    def send_request_if_due(self, group: AgentState, *, is_offered: bool) -> None:
-        """Send a request if the group needs one, and it is due. Call this after each decision and at `WAKE_KEY`.
+    def enable(self, group: AgentState) -> None:
+        """Begin to send requests. The root does not reply before the supervisor has reported that it is ready."""
+        self._is_enabled = True
+        self.send_request_if_due(group)
 
-        Args:
-            group: the agent.
-            is_offered: whether any balancer gets its members.
-        """
+    def send_request_if_due(self, group: AgentState) -> None:
+        """Send a request if the group needs one, and it is due. Call this after each decision and at `WAKE_KEY`."""
+        if not self._is_enabled:
+            return
+        is_offered = self._specs.plan.rules.offer_limit_s is not None
         watched = self._list_watched(group) if is_offered and group.trial.compares_calls else None
         if not group.offers.processes_to_query and watched is None:
             if self._question_counts or self._watched_locations is not None:
@@ -121,7 +122,7 @@ class OfferRequests:
                 (at.service_name, at.address), version, strip_successor_suffix(process.member_id), process.incarnation
             )
             for process, version in failing_calls.list_compared_processes(group.trial, group.all_processes)
-            for at in (each.location for each in self._list_registrations(process))
+            for at in (each.location for each in self._specs.list_registrations(process, group))
         )
 
     def _list_questions(self, process: SupervisedMember, group: AgentState) -> list[OfferQuestion]:
@@ -135,7 +136,9 @@ class OfferRequests:
                 islice((each for each in settled if each.state is MemberState.SERVING), MAX_REPLACED_ADDRESSES)
             )
         replaced = tuple(
-            dict.fromkeys(each.location.address for other in others for each in self._list_registrations(other))
+            dict.fromkeys(
+                each.location.address for other in others for each in self._specs.list_registrations(other, group)
+            )
         )
-        locations = (each.location for each in self._list_registrations(process))
+        locations = (each.location for each in self._specs.list_registrations(process, group))
         return [OfferQuestion(service=at.service_name, address=at.address, replaced=replaced) for at in locations]

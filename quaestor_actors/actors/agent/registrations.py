@@ -7,11 +7,14 @@ from dataclasses import replace
 
 from thespian.actors import ActorAddress
 
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
 from quaestor_actors.actors.messages.supervision import CarriedAddress
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.member.state import to_successor_id
+from quaestor_actors.core.member.state import RegisterMember, to_successor_id
+from quaestor_actors.core.states import MemberState
 
 MemberRegistrations = Mapping[str, tuple[Registration, ...]]
 """The registrations of each member that has any."""
@@ -23,25 +26,37 @@ class AgentRegistrations:
     It remembers what it has registered. So it deregisters exactly that, even if the specification has changed since.
     """
 
-    def __init__(self, owner: TreeActor, agent: str) -> None:
+    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
         """Begin without a registry; until there is one, nothing is sent."""
         self._owner = owner
-        self._agent = agent
+        self._specs = specs
+        self._agent = specs.plan.spec.agent_type
         self._registry: ActorAddress | CarriedAddress | None = None
         self._epoch = 0
         self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
+        self._uses_previous_spec = False
+        """Whether members were registered by the previous specification at the last `refresh_outdated`."""
 
-    def attach_registry(
-        self, registry: ActorAddress | CarriedAddress, epoch: int, registrations: MemberRegistrations
-    ) -> None:
+    def attach_registry(self, registry: ActorAddress | CarriedAddress, epoch: int, group: AgentState) -> None:
         """Send all registrations to a new registry."""
         self._registry, self._epoch = registry, epoch
-        self._announce_all(self._keep_incarnations(registrations))
+        self._announce_all(self._collect_registrations(group))
 
-    def update(self, registrations: MemberRegistrations) -> None:
+    def sync(self, group: AgentState) -> None:
         """Send all registrations again if any of them has changed."""
-        if (current := self._keep_incarnations(registrations)) != self._registrations_by_member:
+        if (current := self._collect_registrations(group)) != self._registrations_by_member:
             self._announce_all(current)
+
+    def refresh_outdated(self, group: AgentState) -> None:
+        """Register the members anew when a trial has given them the new health check, and its specification."""
+        if self._uses_previous_spec and not group.trial.keeps_previous_check:
+            self.sync(group)
+        self._uses_previous_spec = group.trial.keeps_previous_check
+
+    def _collect_registrations(self, group: AgentState) -> MemberRegistrations:
+        serving = [member for member in group.all_processes if member.state is MemberState.SERVING]
+        found = {member.member_id: self._specs.list_registrations(member, group) for member in serving}
+        return self._keep_incarnations({name: registrations for name, registrations in found.items() if registrations})
 
     def _keep_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
         """Return the registrations with the incarnations under which their locations are known.
@@ -77,7 +92,20 @@ class AgentRegistrations:
             )
         # Otherwise both have the same port, and clients continue to use that location.
 
-    def set_member_registrations(self, member_id: str, registrations: tuple[Registration, ...]) -> None:
+    def register(self, effect: RegisterMember, group: AgentState) -> None:
+        """Make a member discoverable."""
+        member = group.find_process(effect.member_id)
+        if member is not None and member.incarnation == effect.incarnation:
+            self._set_registrations(effect.member_id, self._specs.list_registrations(member, group))
+        else:
+            # A later decision has replaced this incarnation already.
+            self.deregister(effect.member_id)
+
+    def deregister(self, member_id: str) -> None:
+        """Remove a member from discovery."""
+        self._set_registrations(member_id, ())
+
+    def _set_registrations(self, member_id: str, registrations: tuple[Registration, ...]) -> None:
         """Register a member under these locations alone; without any, deregister it."""
         if self._registry is None:
             return

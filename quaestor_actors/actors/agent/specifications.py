@@ -6,6 +6,7 @@ with another address or certificate can be reached only there.
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -16,8 +17,10 @@ from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.agent import earlier_specs
 from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.agent.state import AgentState, MembersReconfigured
 from quaestor_actors.core.hosts.floating import build_reconfigured_event
+from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.secrets.masking import mask_secrets
 from quaestor_actors.core.secrets.secret_values import select_secrets
@@ -27,9 +30,9 @@ from quaestor_actors.core.spec import AgentSpec
 class AgentSpecifications:
     """The current plan of an agent, and the earlier specifications that its processes still need."""
 
-    def __init__(self, plan: AgentPlan, directory: Path) -> None:
+    def __init__(self, plan: AgentPlan, runtime_directory: Path) -> None:
         """Store the first plan, and the cluster's runtime directory."""
-        self._directory = directory
+        self.runtime_directory = runtime_directory
         self._earlier_specs: earlier_specs.EarlierSpecs = {}
         self._never_twice_fingerprints: set[str] = set()
         """The fingerprints of processes that were started with `neverRunTwice`."""
@@ -49,10 +52,15 @@ class AgentSpecifications:
             rules = plan.previous_rules or plan.rules
             self._previous_probe_plan = build_probe_plan(replace(self.plan, spec=previous, rules=rules))
 
+    @property
+    def stop_signal(self) -> signal.Signals:
+        """The signal that asks a member to end."""
+        return signal.Signals[self.plan.spec.stop.signal]
+
     def mask_secrets(self, text: str) -> str:
         """Return a text of a member or its health check without secrets, because it reaches events and alerts."""
         # A member may read the file of another agent itself, or get a secret from that agent.
-        secrets = self._secrets | kept_secrets.read_secret_values(self._directory) if text else None
+        secrets = self._secrets | kept_secrets.read_secret_values(self.runtime_directory) if text else None
         return mask_secrets(text, secrets) if secrets else text
 
     def remember_spec(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
@@ -72,11 +80,11 @@ class AgentSpecifications:
         is_alone = is_left or (previous is not None and previous.never_run_twice)
         return replace(self.plan.rules, max_surge=0) if is_alone else self.plan.rules
 
-    def build_reconfigured_event(self) -> MembersReconfigured:
-        """Return the event by which the agent's group learns of the plan."""
+    def build_reconfigured_event(self, *, by: str = "") -> MembersReconfigured:
+        """Return the event by which the agent's group learns of the plan; `by` names who has scaled the agent."""
         plan = self.plan
         previous: dict[str, str] | None = {} if plan.is_new else None
-        return replace(
+        event = replace(
             build_reconfigured_event(plan.spec),
             change_number=plan.change,
             previous_fingerprints=previous if plan.previous is None else self._previous_fingerprints,
@@ -87,6 +95,7 @@ class AgentSpecifications:
             max_members=plan.max_changed_members,
             has_new_check=plan.rules.has_health_check and self._probe_plan != self._previous_probe_plan,
         )
+        return replace(event, added_reason=f"added by {by}", removed_reason=f"removed by {by}") if by else event
 
     def select_start_spec(self, member_id: str, group: AgentState) -> AgentSpec:
         """Return the specification for a member's next process: the last good one until the rollout reaches it."""
@@ -105,6 +114,14 @@ class AgentSpecifications:
         if previous is not None and group.trial.keeps_previous_check and member.member_id == name:
             return previous
         return earlier_specs.select_probe_spec(member, self.plan.spec, self._fingerprints, self._earlier_specs)
+
+    def list_registrations(self, member: SupervisedMember, group: AgentState) -> tuple[Registration, ...]:
+        """Return the registrations that a process has while it serves."""
+        is_successor = member.member_id != strip_successor_suffix(member.member_id)
+        if member.port is None or (is_successor and group.shares_port(member)):
+            # A location has one registration, that of the member itself.
+            return ()
+        return build_registrations(self.select_reach_spec(member, group), member.port, member.incarnation)
 
     def select_probe_plan(self, member: SupervisedMember, group: AgentState) -> ProbePlan:
         """Return the plan for a member's health check."""

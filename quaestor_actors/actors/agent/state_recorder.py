@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.adapters.records.counter_file import CounterFile
@@ -19,17 +20,17 @@ from quaestor_actors.core.metrics.counter_files import build_restarts_file_name
 class AgentStateRecorder:
     """Writes the state file, the event ring and the restart counters of one agent."""
 
-    def __init__(self, owner: TreeActor, *, agent: str, state_path: Path, ring: EventRing) -> None:
+    def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path) -> None:
         """Store the files; nothing is read or written yet."""
+        agent = specs.plan.spec.agent_type
         self._owner = owner
-        self._agent = agent
+        self._specs = specs
+        self.ring = EventRing(owner, log_directory / f"{agent}.events")
+        """The agent's events. All parts write to this ring, so events that wait for disk space keep their order."""
         self._state_file = owner.env.make(StateFile, state_path)
-        self._ring = ring
         self._restart_counters = CounterFile(state_path.with_name(build_restarts_file_name(agent)))
         self._last_saved_group = AgentState()
         self._has_write_failed = False
-        self.is_job = False
-        """Whether the agent is a job. Its events are then about its runs, and none of them is a restart."""
 
     @property
     def has_unsaved_changes(self) -> bool:
@@ -56,14 +57,16 @@ class AgentStateRecorder:
         else:
             self._has_write_failed = False
         before, self._last_saved_group = self._last_saved_group, group
-        if self.is_job:
+        spec = self._specs.plan.spec
+        if spec.job is not None:
+            # The events of a job are about its runs, and none of them is a restart.
             before = replace(before, members=group.members)
         for name, kind in restart_kind.list_restarts(before, group):
             number = MemberName.parse(name).number
             self._restart_counters.add(
                 (number - 1) * len(restart_kind.RESTART_KINDS) + restart_kind.RESTART_KINDS.index(kind)
             )
-        self._ring.write(list_group_events(before, group, agent=self._agent, at=self._ring.now))
+        self.ring.write(list_group_events(before, group, agent=spec.agent_type, at=self.ring.now))
         self._restart_counters.restore_file_if_removed()
 
     def remove(self) -> None:

@@ -10,6 +10,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.member.state import strip_successor_suffix
+from quaestor_actors.core.states import AgentPhase, MemberState
+
 MAX_SLOT_HOLD_S = 5.0
 
 
@@ -28,6 +32,21 @@ class StartSlots:
 def count_free_slots(slots: StartSlots, now: float) -> int:
     """Return how many members may start now."""
     return max(0, slots.capacity - len(_list_held_slot_times(slots, now)))
+
+
+def list_start_times(group: AgentState) -> tuple[float, ...]:
+    """Return when the processes of an agent began that do not serve yet."""
+    return tuple(member.since for member in group.all_processes if member.state is MemberState.STARTING)
+
+
+def is_waiting_for_slot(group: AgentState) -> bool:
+    """Return whether a member of an agent would start if it had a start slot."""
+    return group.phase is AgentPhase.RUNNING and any(
+        member.state is MemberState.PENDING
+        and member.wanted
+        and strip_successor_suffix(member.member_id) not in group.held_members
+        for member in group.all_processes
+    )
 
 
 def record_agent_starts(

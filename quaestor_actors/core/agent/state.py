@@ -69,6 +69,14 @@ class AgentState:
         """Every member, and every second process."""
         return [*self.members.values(), *self.successors.values()]
 
+    def shares_port(self, process: SupervisedMember) -> bool:
+        """Return whether another process of the same member listens on this one's port."""
+        name = strip_successor_suffix(process.member_id)
+        return process.port is not None and any(
+            each is not None and each.process != process.process and each.port == process.port
+            for each in (self.members.get(name), self.successors.get(name))
+        )
+
     def find_process(self, member_id: str) -> SupervisedMember | None:
         """Return a member or a second process by its name."""
         return self.members.get(member_id) or self.successors.get(strip_successor_suffix(member_id))

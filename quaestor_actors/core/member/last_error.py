@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import JsonObject
 
 _MAX_TRAILING_LINES = 3
 """The maximum number of lines without a level after an error: the rest of its message, or hints."""
@@ -185,7 +188,7 @@ def _is_long_before(line: _ParsedLine, last: _ParsedLine) -> bool:
 # Logs for machines
 
 
-def _parse_fields(line: str) -> Mapping[str, Any] | None:
+def _parse_fields(line: str) -> JsonObject | None:
     """Return the fields of a line in JSON or logfmt; None if it is neither."""
     if line.startswith("{"):
         try:
@@ -197,7 +200,7 @@ def _parse_fields(line: str) -> Mapping[str, Any] | None:
     return found if found.keys() & {"level", "lvl", "severity"} else None
 
 
-def _parse_structured_line(fields: Mapping[str, Any]) -> _ParsedLine:
+def _parse_structured_line(fields: JsonObject) -> _ParsedLine:
     level = next((fields[name] for name in ("level", "lvl", "severity", "levelname") if name in fields), None)
     said = next((fields[name] for name in ("msg", "message", "event") if name in fields), "")
     error = next((fields[name] for name in ("err", "error", "exception") if name in fields), "")

@@ -21,7 +21,7 @@ by hand.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any, Final, assert_never
+from typing import assert_never
 
 from quaestor_actors.core.member.state import (
     CHECKED_STATES,
@@ -75,14 +75,6 @@ KILL_RETRY_S = 1.0
 RECYCLING_SPREAD = 0.1
 """The fraction by which the recycling interval varies at random, as in the original."""
 
-_WITHOUT_PROCESS: Final[dict[str, Any]] = {"process": None, "foreign": False}
-_RESET_FAILURE_COUNTS: Final[dict[str, Any]] = {"failures": 0, "failing_since": None, "failed_starts": 0}
-_RESET_FAILURE_HISTORY: Final[dict[str, Any]] = {
-    **_RESET_FAILURE_COUNTS,
-    "cause": "",
-    "failed_at": None,
-    "has_failed_run": False,
-}
 _SIGTERM_REASON = "killed by SIGTERM"
 """The exit reason of a process that got the stop signal, and ended at once."""
 
@@ -152,10 +144,21 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
 
 
 def _enter_state(
-    member: SupervisedMember, state: MemberState, reason: str, now: float, deadline: float | None, **changes: Any
+    member: SupervisedMember, state: MemberState, reason: str, now: float, deadline: float | None
 ) -> SupervisedMember:
-    """Return the member in another state, with other fields changed at the same time."""
-    return replace(member, state=state, reason=reason, since=now, deadline=deadline, **changes)
+    return replace(member, state=state, reason=reason, since=now, deadline=deadline)
+
+
+def _forget_process(member: SupervisedMember) -> SupervisedMember:
+    return replace(member, process=None, foreign=False)
+
+
+def _reset_failure_counts(member: SupervisedMember) -> SupervisedMember:
+    return replace(member, failures=0, failing_since=None, failed_starts=0)
+
+
+def _reset_failure_history(member: SupervisedMember) -> SupervisedMember:
+    return replace(_reset_failure_counts(member), cause="", failed_at=None, has_failed_run=False)
 
 
 # Starting
@@ -164,17 +167,8 @@ def _enter_state(
 def _on_start_requested(member: SupervisedMember, fact: StartRequested, now: float) -> MemberTransition:
     match member.state:
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED | MemberState.BACKING_OFF:
-            fresh = _enter_state(
-                member,
-                MemberState.PENDING,
-                fact.reason,
-                now,
-                None,
-                wanted=True,
-                completed=False,
-                **_RESET_FAILURE_HISTORY,
-            )
-            return fresh, ()
+            fresh = replace(_reset_failure_history(member), wanted=True, completed=False)
+            return _enter_state(fresh, MemberState.PENDING, fact.reason, now, None), ()
         case MemberState.STOPPING | MemberState.DRAINING:
             reason = f"{member.reason}; {fact.reason}"
             return replace(member, wanted=True, planned=True, afterwards=MemberState.STOPPED, reason=reason), ()
@@ -188,12 +182,8 @@ def _on_admitted(member: SupervisedMember, fact: StartAdmitted, now: float, rule
     if member.state is not MemberState.PENDING or not member.wanted:
         return member, ()
     incarnation = member.incarnation + 1
-    started = _enter_state(
-        member,
-        MemberState.STARTING,
-        member.reason,
-        now,
-        now + rules.startup_deadline_s,
+    started = replace(
+        _enter_state(member, MemberState.STARTING, member.reason, now, now + rules.startup_deadline_s),
         incarnation=incarnation,
         process=None,
         port=None,
@@ -229,7 +219,7 @@ def _on_spawned(
     if member.check and member.state is MemberState.STARTING:
         # Its start was deferred.
         reason = member.reason.removesuffix(f"; {member.check}")
-        running = _enter_state(running, member.state, reason, now, now + rules.startup_deadline_s, check="")
+        running = _enter_state(replace(running, check=""), member.state, reason, now, now + rules.startup_deadline_s)
     if member.state is MemberState.STOPPING:
         # The stop was requested during the start, so the new process has to end.
         return _kill_process(running, now) if member.forced else _send_stop_signal(running, now, rules)
@@ -266,7 +256,7 @@ def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rule
     since = member.since if fact.reason == member.check else now
     deadline = None if fact.extra_time_s is None else since + fact.extra_time_s + rules.startup_deadline_s
     reason = member.reason.removesuffix(f"; {member.check}")
-    return _enter_state(member, member.state, f"{reason}; {fact.reason}", since, deadline, check=fact.reason)
+    return _enter_state(replace(member, check=fact.reason), member.state, f"{reason}; {fact.reason}", since, deadline)
 
 
 def _on_spawn_failed(
@@ -310,7 +300,8 @@ def _enter_serving(
     A good health check resets the count of failed starts. Without health checks they still count.
     """
     failed_starts = 0 if rules.has_health_check else member.failed_starts
-    serving = _enter_state(member, MemberState.SERVING, reason, now, None, failed_starts=failed_starts, failed_checks=0)
+    healthy = replace(member, failed_starts=failed_starts, failed_checks=0)
+    serving = _enter_state(healthy, MemberState.SERVING, reason, now, None)
     if serving.recycle_at is None:
         serving = replace(serving, recycle_at=_compute_recycle_time(serving, now, rules, random_draw))
     if serving.drained is not None:
@@ -333,7 +324,7 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
 def _reset_failures_if_stable(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
     """Return the member without its failures if it has served for the stable period."""
     is_stable = member.state in HEALTHY_STATES and now >= member.since + rules.backoff.stable_s
-    return replace(member, **_RESET_FAILURE_COUNTS) if member.failures and is_stable else member
+    return _reset_failure_counts(member) if member.failures and is_stable else member
 
 
 def _build_register_effects(member: SupervisedMember) -> tuple[Effect, ...]:
@@ -389,8 +380,8 @@ def _on_drain_requested(
 
 def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: MemberRules) -> MemberTransition:
     """Return the member out of discovery; its reason will tell the operator when its requests have finished."""
-    drained = _enter_state(member, MemberState.DRAINED, reason, now, None, idle_watched=True)
-    drained = replace(drained, deadline=_compute_serving_deadline(drained, rules))
+    drained = _enter_state(member, MemberState.DRAINED, reason, now, None)
+    drained = replace(drained, idle_watched=True, deadline=_compute_serving_deadline(drained, rules))
     return drained, (*_build_deregister_effects(drained), _build_idle_watch(drained))
 
 
@@ -610,7 +601,7 @@ def _on_replace_requested(
     if not member.wanted or member.state not in LIVE_STATES:
         return member, ()
     if fact.is_by_operator:
-        member = replace(member, **_RESET_FAILURE_HISTORY)
+        member = _reset_failure_history(member)
     if member.state in {MemberState.DRAINING, MemberState.STOPPING}:
         return replace(member, planned=True), ()
     return _take_out_of_service(replace(member, planned=True), fact.reason, now, rules)
@@ -624,9 +615,9 @@ def _take_out_of_service(
         return _begin_stop(member, reason, now, rules, force=force)
     released = f"{reason}; its process is not this cluster's and keeps running"
     effects = _build_withdraw_effects(member)
-    member = replace(member, **_WITHOUT_PROCESS)
+    member = _forget_process(member)
     if member.wanted:
-        return _enter_state(member, MemberState.PENDING, released, now, None, planned=False), effects
+        return _enter_state(replace(member, planned=False), MemberState.PENDING, released, now, None), effects
     return _enter_state(member, member.afterwards, released, now, None), effects
 
 
@@ -734,26 +725,17 @@ def _apply_restart_policy(
     """Return the member without its process, and what follows by its restart type."""
     effects = _build_withdraw_effects(member)
     if not member.wanted:
-        stopped = _enter_state(member, member.afterwards, reason, now, None, **_WITHOUT_PROCESS)
+        stopped = _enter_state(_forget_process(member), member.afterwards, reason, now, None)
         return stopped, (*effects, *_build_orphan_cleanup(member))
     if member.planned:
-        return _enter_state(
-            member, MemberState.PENDING, member.reason, now, None, planned=False, **_WITHOUT_PROCESS
-        ), effects
+        ended = replace(_forget_process(member), planned=False)
+        return _enter_state(ended, MemberState.PENDING, member.reason, now, None), effects
     if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and is_normal):
         done = f"{reason}; not restarted, because its restart type is {rules.restart.value}"
-        failed: dict[str, Any] = {} if is_normal else {"cause": reason, "failed_at": now, "has_failed_run": True}
-        stopped = _enter_state(
-            member,
-            MemberState.STOPPED,
-            done,
-            now,
-            None,
-            wanted=False,
-            completed=is_normal,
-            **failed,
-            **_WITHOUT_PROCESS,
-        )
+        ended = replace(_forget_process(member), wanted=False, completed=is_normal)
+        if not is_normal:
+            ended = replace(ended, cause=reason, failed_at=now, has_failed_run=True)
+        stopped = _enter_state(ended, MemberState.STOPPED, done, now, None)
         return stopped, (*effects, MemberDone(member_id=member.member_id, reason=reason))
     again, caused = _restart_or_give_up(member, reason, now, rules, random_draw)
     return again, (*effects, *caused)
@@ -766,24 +748,24 @@ def _restart_or_give_up(
     failed_starts = (
         0 if member.state in HEALTHY_STATES else member.failed_starts + (member.state is MemberState.STARTING)
     )
-    counts = {
-        "cause": reason,
-        "failed_at": now,
-        "failures": failures,
-        "failing_since": now if member.failing_since is None else member.failing_since,
-        "failed_starts": failed_starts,
-        **_WITHOUT_PROCESS,
-    }
+    ended = replace(
+        _forget_process(member),
+        cause=reason,
+        failed_at=now,
+        failures=failures,
+        failing_since=now if member.failing_since is None else member.failing_since,
+        failed_starts=failed_starts,
+    )
     if failed_starts >= max(1, rules.startup_retries):
         given_up = f"{reason}; given up after {failed_starts} failed starts in a row"
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
-        return _enter_state(member, MemberState.FAILED, given_up, now, None, **counts), (notice,)
+        return _enter_state(ended, MemberState.FAILED, given_up, now, None), (notice,)
     due = RestartDue(member_id=member.member_id, reason=reason)
     delay_s = rules.backoff.compute_delay_s(failures, derive_random_for_name(random_draw, member.member_id))
     if delay_s == 0.0:
-        return _enter_state(member, MemberState.PENDING, f"{reason}; restarted", now, None, **counts), (due,)
+        return _enter_state(ended, MemberState.PENDING, f"{reason}; restarted", now, None), (due,)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:.3g} s"
-    return _enter_state(member, MemberState.BACKING_OFF, waiting, now, now + delay_s, **counts), (due,)
+    return _enter_state(ended, MemberState.BACKING_OFF, waiting, now, now + delay_s), (due,)
 
 
 # Time

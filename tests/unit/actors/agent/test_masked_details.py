@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.agent.supervisor import _extract_health_facts
+from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.prober import HealthUpdate, MemberHealthChanged, MemberIdle
 from quaestor_actors.adapters.records import kept_secrets
@@ -20,12 +21,13 @@ def test__details_of_the_prober__lose_their_secrets_and_keep_harmless_values(tmp
     rules = build_member_rules(spec, ClusterSpec(name="shop", agents=(spec,)), cpu_count=1)
     specs = AgentSpecifications(AgentPlan(spec=spec, rules=rules, heartbeat_interval_s=1), tmp_path)
     said = {"member_id": "Web/1", "incarnation": 1, "detail": "tulip-garden is wrong in production"}
-    news = HealthUpdate(
+    update = HealthUpdate(
         prober_incarnation=1,
         changes=(MemberHealthChanged(health=Health.NOT_SERVING, **said),),
         idle_members=(MemberIdle(**said),),
     )
-    assert [each.fact.detail for each in _extract_health_facts(news, specs)] == ["*** is wrong in production"] * 2
+    facts = MemberProbes(TreeActor(), specs).extract_facts(update)
+    assert [each.fact.detail for each in facts] == ["*** is wrong in production"] * 2
 
 
 def test__secret_of_another_agent__is_masked_from_the_moment_it_is_kept(tmp_path):

@@ -13,16 +13,19 @@ from support.simple_tree import SimpleTree, agent, cluster, simple_tree
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.agent import AgentPlan, MemberCommand
 from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadSpec
 from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
 from quaestor_actors.core.agent.rules import build_registrations
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.changes.verdict import ConfigurationChange
-from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.member.state import Health, MemberRules, SupervisedMember
 from quaestor_actors.core.registry.store_followers import PROPAGATION_DELAY_S
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec, StoreSpec
+from quaestor_actors.core.states import MemberState
 
 Start = Callable[..., SimpleTree]
 
@@ -209,14 +212,16 @@ def test__drained_agent__may_change_to_a_version_that_is_withheld(begin: Start) 
     assert verdicts(tree) == [""]
 
 
-def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers() -> None:
+def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers(tmp_path) -> None:
     sent: list[Any] = []
     owner, registry = TreeActor(), ActorAddress(None)
     owner.send = lambda _, message: sent.append(message.registrations)
-    old, new = ({"Web/1": build_registrations(FREE, 5001, incarnation)} for incarnation in (1, 2))
-    registrations = AgentRegistrations(owner, "Web")
+    member = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, port=5001)
+    old, new = (AgentState(members={"Web/1": replace(member, incarnation=incarnation)}) for incarnation in (1, 2))
+    specs = AgentSpecifications(AgentPlan(spec=FREE, rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
+    registrations = AgentRegistrations(owner, specs)
     registrations.attach_registry(registry, 1, old)
     registrations.switch_to_successor("Web/1")
-    registrations.update(new)
+    registrations.sync(new)
     registrations.attach_registry(registry, 2, new)
-    assert sent == [old["Web/1"]] * 2
+    assert sent == [build_registrations(FREE, 5001, 1)] * 2

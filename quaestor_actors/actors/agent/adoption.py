@@ -1,0 +1,39 @@
+"""Adopts the processes that an agent's previous supervisor has left running, as `core.agent.adoption` decides."""
+
+from __future__ import annotations
+
+from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.core.agent.adoption import plan_adoption
+from quaestor_actors.core.agent.group import GroupStep, resume_group
+from quaestor_actors.core.agent.state import AgentState, MembersReconfigured
+
+
+def adopt_members(
+    owner: TreeActor,
+    specs: AgentSpecifications,
+    processes: MemberProcesses,
+    recorded_group: AgentState,
+    reconfiguration: MembersReconfigured,
+) -> GroupStep:
+    """Watch the members that still run, and kill their duplicates.
+
+    Return the group to continue with, and the effects that the previous supervisor may not have performed.
+    """
+    plan = plan_adoption(
+        recorded_group,
+        reconfiguration.configured_fingerprints,
+        alive_members=[member.member_id for member in recorded_group.all_processes if processes.adopt(member)],
+        found_processes=processes.find_tagged_processes(),
+        now=owner.env.clock(),
+        rules=specs.plan.rules,
+        change=reconfiguration.trial,
+    )
+    for duplicate in plan.duplicates:
+        processes.end_duplicate(duplicate)
+    alive = [member.member_id for member in plan.group.all_processes if processes.adopt(member)]
+    if specs.plan.previous is not None:
+        specs.remember_spec(plan.group.members, specs.plan.previous)
+    owner.log.info("adopted %d members", len(alive))
+    return resume_group(plan.group, alive, owner.env.clock(), specs.plan.rules, owner.env.random_fraction())

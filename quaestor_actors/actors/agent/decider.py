@@ -1,0 +1,91 @@
+"""Calls the pure decisions about an agent: `core.agent.group` for a service, `core.job.runs` for a job."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quaestor_actors.actors.agent.deferred_starts import DeferredStarts
+from quaestor_actors.actors.agent.host_starts import HostStartLimiter
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.carrier import CarriedActor
+from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.adapters.records.job_file import JobFile
+from quaestor_actors.core.agent import start_slots
+from quaestor_actors.core.agent.group import GroupStep, decide_group, find_next_deadline
+from quaestor_actors.core.agent.state import AgentState, Event
+
+if TYPE_CHECKING:
+    from quaestor_actors.actors.agent.job_runs import JobRuns
+
+WAKE_KEY = "deadlines"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DecisionMoment:
+    """The time and the random number of one decision."""
+
+    now: float
+    draw: float
+
+
+class AgentDecider:
+    """Supplies each decision with the time, the rules and the free start slots, and schedules the next one."""
+
+    def __init__(
+        self,
+        owner: CarriedActor,
+        specs: AgentSpecifications,
+        starts: DeferredStarts,
+        *,
+        log_directory: Path,
+        ring: EventRing,
+    ) -> None:
+        """Load the record of the agent if it is a job. The owner gets `WAKE_KEY` when a decision is due."""
+        self._owner = owner
+        self._specs = specs
+        self._starts = starts
+        self._log_directory = log_directory
+        self._ring = ring
+        self.job: JobRuns | None = None
+        """The runs of the job, or None if the agent is a service."""
+        self.sync_job()
+
+    def sync_job(self) -> None:
+        """Create, update or drop `job`, as the current plan requires."""
+        plan = self._specs.plan
+        if plan.spec.job is None:
+            self.job = None
+            return
+        if self.job is None:
+            # Few clusters have jobs, and the libraries for them take memory.
+            from quaestor_actors.actors.agent.job_runs import JobRuns  # noqa: PLC0415
+
+            file = JobFile(self._log_directory, plan.spec.agent_type, runtime=self._specs.runtime_directory)
+            self.job = JobRuns(self._owner, file=file, ring=self._ring)
+        self.job.apply_plan(plan, plan.spec.job)
+
+    def sample_moment(self) -> DecisionMoment:
+        """Return the current time, and a new random number."""
+        return DecisionMoment(now=self._owner.env.clock(), draw=self._owner.env.random_fraction())
+
+    def decide(self, group: AgentState, events: Sequence[Event], at: DecisionMoment) -> GroupStep:
+        """Return the group after these events, and the effects. Other agents get the start slots that it frees."""
+        limiter = self._owner.get_shared_part(HostStartLimiter) if self._specs.plan.rules.needs_start_slot else None
+        if self.job is not None:
+            group, effects = self.job.decide(group, events, at.now, at.draw)
+        else:
+            self._starts.observe_events(group, events, at.now)
+            rules, free = self._specs.choose_rules(group), None if limiter is None else limiter.free_slots
+            group, effects = decide_group(group, events, at.now, rules, at.draw, free_starts=free)
+        if limiter is not None:
+            start_times = start_slots.list_start_times(group)
+            limiter.update_agent(self._owner, start_times, waits=start_slots.is_waiting_for_slot(group))
+        return group, effects
+
+    def schedule_next_decision(self, group: AgentState) -> None:
+        """Wake up the owner when time alone next changes the group or the job."""
+        times = (find_next_deadline(group), None if self.job is None else self.job.next_check_at)
+        self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), default=None))

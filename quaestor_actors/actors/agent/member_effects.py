@@ -1,0 +1,123 @@
+"""Performs the effects of a decision in their order, each through the part that owns its state."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Sequence
+from typing import assert_never
+
+from quaestor_actors.actors.agent.deferred_starts import DeferredStarts, SpawnResults
+from quaestor_actors.actors.agent.member_probes import MemberProbes
+from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.registrations import AgentRegistrations
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.agent.state_recorder import AgentStateRecorder
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.core.agent.state import AgentState, MemberFactReported
+from quaestor_actors.core.member.state import (
+    LIVE_STATES,
+    DeregisterMember,
+    Effect,
+    EndOrphans,
+    KillProcess,
+    RegisterMember,
+    SpawnProcess,
+    StartProbe,
+    StopProbe,
+    SwitchProcesses,
+    TerminateProcess,
+    WatchIdle,
+    to_successor_id,
+)
+
+
+class MemberEffects:
+    """The table from effects to the parts of a supervisor. It has no state of its own."""
+
+    def __init__(
+        self,
+        owner: TreeActor,
+        specs: AgentSpecifications,
+        starts: DeferredStarts,
+        processes: MemberProcesses,
+        recorder: AgentStateRecorder,
+        probes: MemberProbes,
+        registrations: AgentRegistrations,
+    ) -> None:
+        self._owner = owner
+        self._specs = specs
+        self._starts = starts
+        self._processes = processes
+        self._recorder = recorder
+        self._probes = probes
+        self._registrations = registrations
+
+    def perform_all(
+        self, effects: Sequence[Effect], group: AgentState, spawn_results: SpawnResults
+    ) -> list[MemberFactReported]:
+        """Perform the effects of one decision, save its state, and return the facts that follow at once.
+
+        Processes are started before the state is written, because clients wait for them. If the supervisor dies in
+        between, its successor finds such a process by its environment tag. All other effects follow after the state is
+        written.
+
+        Args:
+            effects: the effects of the decision.
+            group: the state after the decision.
+            spawn_results: the results of starts that were performed already.
+        """
+        starts = [effect for effect in effects if isinstance(effect, SpawnProcess)]
+        facts = [spawn_results.get(effect) or self._starts.start(effect, group) for effect in starts]
+        self._processes.follow_outputs()
+        self._recorder.save(group)
+        others = [effect for effect in effects if not isinstance(effect, SpawnProcess)]
+        return facts + [fact for effect in others if (fact := self._perform(effect, group)) is not None]
+
+    def _perform(self, effect: Effect, group: AgentState) -> MemberFactReported | None:  # noqa: C901 - a table
+        """Perform one effect; return the fact that follows from it at once, if any."""
+        match effect:
+            case SpawnProcess():
+                return self._starts.start(effect, group)
+            case TerminateProcess():
+                self._signal(effect, self._specs.stop_signal)
+            case KillProcess():
+                self._signal(effect, signal.SIGKILL)
+            case EndOrphans():
+                self._starts.end_orphans(effect)
+            case SwitchProcesses():
+                self._switch_to_successor(effect.member_id, group)
+            case StartProbe():
+                return self._probes.start_probe(effect.member_id, group)
+            case StopProbe():
+                self._stop_probe(effect, group)
+            case WatchIdle():
+                member = group.find_process(effect.member_id)
+                return None if member is None else self._probes.watch_idleness(member, group)
+            case RegisterMember():
+                self._registrations.register(effect, group)
+            case DeregisterMember():
+                self._registrations.deregister(effect.member_id)
+            case _:
+                assert_never(effect)
+        return None
+
+    def _signal(self, effect: TerminateProcess | KillProcess, number: signal.Signals) -> None:
+        # The registry is told first: clients must not find a member that ends.
+        self._owner.flush()
+        self._processes.signal(effect.member_id, effect.process, number)
+
+    def _switch_to_successor(self, name: str, group: AgentState) -> None:
+        """Give a member's successor the member's name."""
+        new, previous = group.members[name], group.successors.get(name)
+        self._processes.switch_to_successor(name, (new.incarnation, 0 if previous is None else previous.incarnation))
+        self._registrations.switch_to_successor(name)
+        # The member itself is watched anew under its own name.
+        self._probes.unwatch(to_successor_id(name), new.incarnation)
+
+    def _stop_probe(self, effect: StopProbe, group: AgentState) -> None:
+        member = group.find_process(effect.member_id)
+        if member is not None and member.state not in LIVE_STATES and member.incarnation == effect.incarnation:
+            # A foreign process keeps running, and is no longer this member's. A live member's process may have just
+            # been started.
+            self._processes.release(effect.member_id)
+        self._probes.unwatch(effect.member_id, effect.incarnation)

@@ -1,0 +1,150 @@
+"""Tells the prober which members of an agent to watch, and turns its updates into facts about them."""
+
+from __future__ import annotations
+
+from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.messages.prober import (
+    HealthUpdate,
+    ProberAvailable,
+    UnwatchMember,
+    WatchAgent,
+    WatchIdleness,
+    WatchMember,
+)
+from quaestor_actors.core.agent.state import AgentState, MemberFactReported
+from quaestor_actors.core.member.state import (
+    CHECKED_STATES,
+    BecameIdle,
+    Health,
+    HealthReported,
+    SupervisedMember,
+    strip_successor_suffix,
+)
+from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.states import MemberState
+
+
+class MemberProbes:
+    """The watches of health and idleness that one agent has at the prober."""
+
+    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
+        """Begin without a prober; until there is one, nothing is sent."""
+        self._owner = owner
+        self._specs = specs
+        self._prober: ProberAvailable | None = None
+        self._port_sharing_members: set[str] = set()
+        """The members of which one specific process was watched, because two processes had the same port."""
+        self._uses_previous_check = False
+        """Whether members had the health check of the previous specification at the last `refresh_outdated`."""
+
+    def attach_prober(self, prober: ProberAvailable, group: AgentState) -> None:
+        """Send all watches to a new prober."""
+        self._prober = prober
+        self.sync_watches(group)
+
+    def is_from_current_prober(self, update: HealthUpdate) -> bool:
+        """Return whether an update counts. The last message of a dead prober may arrive late."""
+        return self._prober is not None and update.prober_incarnation == self._prober.incarnation
+
+    def extract_facts(self, update: HealthUpdate) -> list[MemberFactReported]:
+        """Return the facts in an update, without secrets."""
+        mask = self._specs.mask_secrets
+        health = [
+            MemberFactReported(
+                member_id=each.member_id,
+                fact=HealthReported(incarnation=each.incarnation, health=each.health, detail=mask(each.detail)),
+            )
+            for each in update.changes
+        ]
+        idle = [_build_idle_fact(each.member_id, each.incarnation, mask(each.detail)) for each in update.idle_members]
+        return [*health, *idle]
+
+    def sync_watches(self, group: AgentState) -> None:
+        """Make the prober watch exactly the members that are to be checked."""
+        if self._prober is None:
+            return
+        requests = (self._build_watch_request(member, group) for member in group.all_processes)
+        self._replace_watches(tuple(each for each in requests if each is not None))
+        for member in group.all_processes:
+            if member.state is MemberState.DRAINING or member.idle_watched:
+                self.watch_idleness(member, group)
+
+    def refresh_outdated(self, group: AgentState) -> None:
+        """Watch members anew whose port has lost its second process, or that have got the new health check."""
+        for name in self._port_sharing_members - group.successors.keys():
+            self._port_sharing_members.discard(name)
+            if (member := group.members.get(name)) is not None:
+                self._watch_health(member, group)
+        if self._uses_previous_check and not group.trial.keeps_previous_check:
+            self.sync_watches(group)
+        self._uses_previous_check = group.trial.keeps_previous_check
+
+    def start_probe(self, member_id: str, group: AgentState) -> MemberFactReported | None:
+        """Ask the prober to watch a member; return its health at once if it has no health check yet."""
+        member, own = group.find_process(member_id), group.members.get(strip_successor_suffix(member_id))
+        if member is None:
+            return None
+        self._watch_health(member, group)
+        if own is not None and own is not member and group.shares_port(own):
+            # From now on a connection to the port may reach either process.
+            self._watch_health(own, group)
+        if self._specs.select_probe_plan(member, group).probe.kind is not ProbeKind.NONE:
+            return None
+        health = HealthReported(incarnation=member.incarnation, health=Health.SERVING, detail="its process runs")
+        return MemberFactReported(member_id=member_id, fact=health)
+
+    def watch_idleness(self, member: SupervisedMember, group: AgentState) -> MemberFactReported | None:
+        """Ask the prober to report when a member is idle; return the fact at once if the member reports no load."""
+        plan = self._specs.select_probe_plan(member, group)
+        if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
+            return _build_idle_fact(member.member_id, member.incarnation, "it reports no load")
+        if group.shares_port(member):
+            # New connections still reach it until it closes the port, which only the signal makes it do.
+            return _build_idle_fact(member.member_id, member.incarnation, "its successor has the same port")
+        self._send(
+            WatchIdleness(member_id=member.member_id, incarnation=member.incarnation, port=member.port, plan=plan)
+        )
+        return None
+
+    def unwatch(self, member_id: str, incarnation: int) -> None:
+        """End the watches of one process."""
+        self._send(UnwatchMember(member_id=member_id, incarnation=incarnation))
+
+    def unwatch_all(self) -> None:
+        """End all watches of the agent."""
+        self._replace_watches(())
+
+    def _replace_watches(self, members: tuple[WatchMember, ...]) -> None:
+        agent = self._specs.plan.spec.agent_type
+        self._send(WatchAgent(agent=agent, supervisor=self._owner.identity.name, members=members))
+
+    def _watch_health(self, member: SupervisedMember, group: AgentState) -> None:
+        if self._prober is not None and (request := self._build_watch_request(member, group)) is not None:
+            self._send(request)
+
+    def _build_watch_request(self, member: SupervisedMember, group: AgentState) -> WatchMember | None:
+        """Return the request to watch a member, or None if its health currently does not matter."""
+        if not self._specs.plan.rules.has_health_check or member.state not in CHECKED_STATES or member.port is None:
+            return None
+        if (plan := self._specs.select_probe_plan(member, group)).probe.kind is ProbeKind.NONE:
+            # The first health check of the agent is on trial.
+            return None
+        shares_port = group.shares_port(member)
+        if shares_port:
+            self._port_sharing_members.add(strip_successor_suffix(member.member_id))
+        return WatchMember(
+            member_id=member.member_id,
+            incarnation=member.incarnation,
+            port=member.port,
+            plan=plan,
+            process=member.process if shares_port else None,
+        )
+
+    def _send(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember) -> None:
+        if self._prober is not None:
+            self._owner.send(self._prober.prober, request)
+
+
+def _build_idle_fact(member_id: str, incarnation: int, detail: str) -> MemberFactReported:
+    return MemberFactReported(member_id=member_id, fact=BecameIdle(incarnation=incarnation, detail=detail))
