@@ -53,42 +53,54 @@ __all__ = [
     "Term",
 ]
 
-_MODULES = {
-    "Change": "peer",
-    "Changed": "peer",
-    "ChangesLostError": "errors",
-    "Cluster": "cluster",
-    "ClusterError": "errors",
-    "Etcd": "join_request",
-    "Event": "peer",
-    "HandOverError": "errors",
-    "IdentifierTakenError": "errors",
-    "JoinError": "errors",
-    "Joined": "peer",
-    "LeaderChanged": "peer",
-    "LeaderOnly": "web",
-    "Left": "peer",
-    "MessageError": "errors",
-    "NoAnswerError": "errors",
-    "NotLeaderError": "errors",
-    "Peer": "peer",
-    "QCluster": "qcluster",
-    "Sender": "peer",
-    "State": "state",
-    "Stats": "member",
-    "StoreUnavailableError": "errors",
-    "Term": "term",
-}
-"""The module of each name. It is imported when the name is used, so that each program loads only what it needs."""
-
 
 def __getattr__(name: str) -> Any:
-    if name not in _MODULES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module  # noqa: PLC0415
-
-    found = globals()[name] = getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+    found = globals()[name] = getattr(_import_defining_module(name), name)
     return found
+
+
+def _import_defining_module(name: str) -> object:
+    """Import the module of a name when the name is used, so that each program loads only what it needs."""
+    # ruff: noqa: PLC0415
+    match name:
+        case "Cluster":
+            from quaestor_actors.cluster import cluster
+
+            return cluster
+        case "Change" | "Changed" | "Event" | "Joined" | "LeaderChanged" | "Left" | "Peer" | "Sender":
+            from quaestor_actors.cluster import peer
+
+            return peer
+        case "Etcd":
+            from quaestor_actors.cluster import join_request
+
+            return join_request
+        case "LeaderOnly":
+            from quaestor_actors.cluster import web
+
+            return web
+        case "QCluster":
+            from quaestor_actors.cluster import qcluster
+
+            return qcluster
+        case "State":
+            from quaestor_actors.cluster import state
+
+            return state
+        case "Stats":
+            from quaestor_actors.cluster import member
+
+            return member
+        case "Term":
+            from quaestor_actors.cluster import term
+
+            return term
+        case _ if name in __all__ and name.endswith("Error"):
+            from quaestor_actors.cluster import errors
+
+            return errors
+        case _:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:

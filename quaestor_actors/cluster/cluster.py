@@ -160,8 +160,7 @@ class Cluster(BaseCluster):
         Raises:
             StoreUnavailableError: etcd does not answer.
         """
-        found = self._membership.ask("read", {"key": validate_value_key(key)})["value"]["value"]
-        return None if found is None else str(found)
+        return self._membership.ask("read", {"key": validate_value_key(key)})["value"]["value"]
 
     def on_message(self, function: Handler) -> Handler:
         """Have a function handle each message of another member, and return it, so that this is also a decorator.

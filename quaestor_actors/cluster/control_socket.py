@@ -10,10 +10,13 @@ import json
 import os
 import socket
 import struct
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, cast
 
 from quaestor_actors.util.peers_directory import DIRECTORY_VARIABLE, SOCKET_NAME, find_peers_directory
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, ServiceMessage
 
 __all__ = [
     "DIRECTORY_VARIABLE",
@@ -21,7 +24,6 @@ __all__ = [
     "SERVICE_VARIABLES",
     "SOCKET_NAME",
     "DaemonConnection",
-    "Message",
     "ask_daemon",
     "connect",
     "encode_line",
@@ -43,10 +45,8 @@ _MAX_SOCKET_PATH_BYTES = 107
 """The maximum length of a Unix socket's path, in bytes: unix(7)."""
 _CREDENTIALS = struct.Struct("3i")
 
-Message = dict[str, Any]
 
-
-def encode_line(message: Message) -> bytes:
+def encode_line(message: Mapping[str, object]) -> bytes:
     """Return a message as a line."""
     return json.dumps(message, separators=(",", ":")).encode() + b"\n"
 
@@ -65,7 +65,7 @@ class DaemonConnection:
         """Return the descriptor, for select and poll."""
         return self._socket.fileno()
 
-    def send(self, message: Message) -> None:
+    def send(self, message: ServiceMessage) -> None:
         """Send a message, as `send_line` does."""
         self.send_line(encode_line(message))
 
@@ -89,7 +89,7 @@ class DaemonConnection:
         self._receive_buffer += part
         return bool(part)
 
-    def iter_messages(self) -> Iterator[Message]:
+    def iter_messages(self) -> Iterator[DaemonMessage]:
         """Yield the whole messages that were read.
 
         Raises:
@@ -101,9 +101,9 @@ class DaemonConnection:
             message = json.loads(line)
             if not isinstance(message, dict):
                 raise ValueError("the peers daemon has sent no object")  # noqa: TRY004 - like a line that is no JSON
-            yield message
+            yield cast("DaemonMessage", message)
 
-    def receive(self, timeout_s: float) -> Message | None:
+    def receive(self, timeout_s: float) -> DaemonMessage | None:
         """Wait for the next message; None: the daemon has closed the connection.
 
         Raises:
@@ -150,7 +150,7 @@ def connect(directory: str) -> DaemonConnection:
     return DaemonConnection(connected_socket, pid)
 
 
-def ask_daemon(directory: str, question: Message, *, timeout_s: float = 5.0) -> Message | None:
+def ask_daemon(directory: str, question: ServiceMessage, *, timeout_s: float = 5.0) -> DaemonMessage | None:
     """Ask the daemon in a directory one question, and return its answer; None: no daemon runs there.
 
     Raises:

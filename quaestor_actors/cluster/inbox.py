@@ -5,12 +5,12 @@ A message arrives again if its connection broke before the answer was back. It t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from heapq import heappop, heappush
 from queue import Empty, SimpleQueue
 from threading import Lock, Semaphore, Thread, get_ident
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.cluster.log import get_logger
 from quaestor_actors.cluster.membership import GroupMembership
@@ -18,6 +18,9 @@ from quaestor_actors.cluster.message_content import decode_content, encode_conte
 from quaestor_actors.cluster.peer import Peer, Sender
 from quaestor_actors.cluster.terms import read_boot_clock
 from quaestor_actors.util.tracing import continue_trace
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import FailedFields, MemberAnswer, MessageFields
 
 MAX_BUSY_THREADS = 10
 """The maximum number of messages that are handled at once. The others wait."""
@@ -32,16 +35,17 @@ MAX_UNHANDLED_BYTES = 64_000_000
 
 Handler = Callable[[Any, Sender], object]
 """A function that gets a message and its sender, and returns the answer."""
-MessageEnvelope = Mapping[str, Any]
-"""A message that has arrived: the fields of `message` in docs/peers-protocol.md."""
 
-_EVICTED_ANSWER = {"kind": "lost", "reason": "the message was handled, and its answer is not kept any more"}
+_EVICTED_ANSWER: FailedFields = {
+    "kind": "lost",
+    "reason": "the message was handled, and its answer is not kept any more",
+}
 
 
 class Inbox:
     """Receives the messages of one member, drops duplicates, and caches the answers."""
 
-    def __init__(self, membership: GroupMembership, dispatch: Callable[[MessageEnvelope], None]) -> None:
+    def __init__(self, membership: GroupMembership, dispatch: Callable[[MessageFields], None]) -> None:
         """Create the inbox, which receives no message before `start_receiving`.
 
         Args:
@@ -53,7 +57,7 @@ class Inbox:
         self._dispatch = dispatch
         self._begun_at = read_boot_clock()
         self._lock = Lock()
-        self._answers_by_key: dict[str, dict[str, Any] | None] = {}
+        self._answers_by_key: dict[str, MemberAnswer | None] = {}
         """The answer to each question, by its key; None while the program handles the question."""
         self._key_expiries: list[tuple[float, str]] = []
         """A heap of the times at which the keys are forgotten."""
@@ -67,18 +71,17 @@ class Inbox:
         """Start receiving messages, first those that have arrived already."""
         self._membership.set_message_handler(self._receive)
 
-    def _receive(self, envelope: MessageEnvelope) -> None:
+    def _receive(self, envelope: MessageFields) -> None:
         """Take a message, on the membership's thread."""
         key, now = envelope["key"], read_boot_clock()
         with self._lock:
             self._forget_expired_keys(now)
-            is_known = key in self._answers_by_key
-            answer = self._answers_by_key.get(key)
-            is_new = not is_known and now < envelope["until"]
+            answer = None if key is None else self._answers_by_key.get(key)
+            is_new = key not in self._answers_by_key and now < envelope["until"]
             if is_new and key is not None:
                 self._answers_by_key[key] = None
                 heappush(self._key_expiries, (envelope["until"] + KEY_RETENTION_S, key))
-        if answer is not None:
+        if key is not None and answer is not None:
             self._post_answer(key, answer)
         elif is_new and self._was_for_predecessor(envelope):
             reason = f"the member that was {self._membership.identifier} has ended, and may have handled the message"
@@ -86,7 +89,7 @@ class Inbox:
         elif is_new and self._try_reserve_memory(envelope):
             self._dispatch(envelope)
 
-    def _try_reserve_memory(self, envelope: MessageEnvelope) -> bool:
+    def _try_reserve_memory(self, envelope: MessageFields) -> bool:
         """Reserve memory for a message, and return whether that worked. Otherwise its sender gets a failure."""
         with self._lock:
             was_full, self._is_full = self._is_full, self._unhandled_bytes > MAX_UNHANDLED_BYTES
@@ -96,11 +99,10 @@ class Inbox:
             reason = f"too many messages wait for {self._membership.identifier}, and the next ones fail"
             if not was_full:
                 get_logger().error("%s", reason)
-            if envelope["key"] is not None:
-                self._cache_and_post_answer(envelope, {"kind": "failed", "reason": reason})
+            self._cache_and_post_answer(envelope, {"kind": "failed", "reason": reason})
         return not self._is_full
 
-    def _was_for_predecessor(self, envelope: MessageEnvelope) -> bool:
+    def _was_for_predecessor(self, envelope: MessageFields) -> bool:
         """Return whether an earlier member of the same name may have handled a message."""
         asked_at = envelope["until"] - envelope["timeout_s"]
         return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._begun_at
@@ -111,43 +113,44 @@ class Inbox:
             self._answers_by_key.pop(key, None)
             self._cached_bytes -= self._cached_answer_sizes.pop(key, 0)
 
-    def accept_for_handling(self, envelope: MessageEnvelope) -> Sender | None:
+    def accept_for_handling(self, envelope: MessageFields) -> Sender | None:
         """Return the sender of a message to handle; None: it has expired, or is for the leader and this is none."""
         if read_boot_clock() >= envelope["until"]:
             self._release_memory(envelope)
             return None
-        if envelope["to_leader"] and self._membership.current_term is None:
+        key = envelope["key"]
+        if key is not None and envelope["to_leader"] and self._membership.current_term is None:
             with self._lock:
                 # If this process leads later, the message may come again.
-                self._answers_by_key.pop(envelope["key"], None)
+                self._answers_by_key.pop(key, None)
             self._release_memory(envelope)
-            self._post_answer(
-                envelope["key"], {"kind": "not_leader", "reason": f"{self._membership.identifier} does not lead"}
-            )
+            self._post_answer(key, {"kind": "not_leader", "reason": f"{self._membership.identifier} does not lead"})
             return None
         peer = self._membership.view.peers.get(envelope["sender"]) or Peer("", 0, envelope["sender"], {})
-        return Sender(peer, message_id=envelope["key"] or "", is_repeat=envelope["is_repeat"])
+        return Sender(peer, message_id=key or "", is_repeat=envelope["is_repeat"])
 
-    def finish(self, envelope: MessageEnvelope, answer: object) -> None:
+    def finish(self, envelope: MessageFields, answer: object) -> None:
         """Send the program's answer, or its error."""
         try:
             if isinstance(answer, BaseException):
                 raise answer  # noqa: TRY301 - like an answer that is no JSON
-            content = encode_content(answer) if envelope["key"] is not None else {}
+            content: MemberAnswer = encode_content(answer) if envelope["key"] is not None else {}
         except BaseException as error:  # noqa: BLE001 - of the user's code; the sender gets it
             get_logger().error("a message of %s has failed", envelope["sender"], exc_info=error)
             why = f"{self._membership.identifier} has failed: {type(error).__name__}: {error}"
             content = {"kind": "failed", "reason": why[:1000]}
         self._release_memory(envelope)
-        if envelope["key"] is not None:
-            self._cache_and_post_answer(envelope, content)
+        self._cache_and_post_answer(envelope, content)
 
-    def _release_memory(self, envelope: MessageEnvelope) -> None:
+    def _release_memory(self, envelope: MessageFields) -> None:
         with self._lock:
             self._unhandled_bytes -= _estimate_size(envelope)
 
-    def _cache_and_post_answer(self, envelope: MessageEnvelope, answer: dict[str, Any]) -> None:
-        key, size = envelope["key"], sum(map(len, answer.values()))
+    def _cache_and_post_answer(self, envelope: MessageFields, answer: MemberAnswer) -> None:
+        """Answer a message, unless it needs no answer."""
+        if (key := envelope["key"]) is None:
+            return
+        size = sum(len(str(text)) for text in answer.values())
         with self._lock:
             if key in self._answers_by_key:
                 self._answers_by_key[key] = answer
@@ -159,11 +162,11 @@ class Inbox:
                 self._answers_by_key[oldest] = _EVICTED_ANSWER
         self._post_answer(key, answer)
 
-    def _post_answer(self, key: str, answer: dict[str, Any]) -> None:
+    def _post_answer(self, key: str, answer: MemberAnswer) -> None:
         self._membership.post({"answer": {**answer, "key": key}})
 
 
-def _estimate_size(envelope: MessageEnvelope) -> int:
+def _estimate_size(envelope: MessageFields) -> int:
     """Return about how much memory a message takes."""
     return 1000 + len(envelope.get("body") or envelope.get("bytes") or "")
 
@@ -174,7 +177,7 @@ class HandlerPool:
     def __init__(self, membership: GroupMembership, handler: Handler) -> None:
         """Create the inbox and start receiving. Threads start on demand."""
         self.handler = handler
-        self._envelopes: SimpleQueue[MessageEnvelope] = SimpleQueue()
+        self._envelopes: SimpleQueue[MessageFields] = SimpleQueue()
         self._idle_threads = Semaphore(0)
         """A semaphore that counts the threads that wait for a message."""
         self._lock = Lock()
@@ -184,7 +187,7 @@ class HandlerPool:
         self._inbox = Inbox(membership, self._enqueue)
         self._inbox.start_receiving()
 
-    def _enqueue(self, envelope: MessageEnvelope) -> None:
+    def _enqueue(self, envelope: MessageFields) -> None:
         self._envelopes.put(envelope)
         if not self._idle_threads.acquire(blocking=False):
             self._start_thread()
@@ -237,7 +240,7 @@ class HandlerPool:
             self._thread_ids.remove(get_ident())
             return True
 
-    def _handle(self, envelope: MessageEnvelope) -> None:
+    def _handle(self, envelope: MessageFields) -> None:
         if (sender := self._inbox.accept_for_handling(envelope)) is None:
             return
         try:

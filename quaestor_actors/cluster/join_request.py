@@ -5,7 +5,11 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import JoinEtcdFields, JoinFields, JoinHostsFields, ServedFields
+    from quaestor_actors.util.json_types import JsonObject
 
 ETCD_VARIABLE = "QUAESTOR_ETCD"
 """The endpoints of etcd, separated by commas, for services that name none."""
@@ -46,14 +50,14 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
     hosts: Sequence[str] | None = None,
     this_host: str | None = None,
     cookie_file: str | None = None,
-) -> dict[str, Any]:
+) -> JoinFields:
     """Return the fields of the message `join`. The daemon checks their values.
 
     Raises:
         TypeError: an argument cannot be sent.
         ValueError: an argument cannot be sent.
     """
-    join_request = {
+    join_request: JoinFields = {
         "group": group,
         "identifier": identifier,
         "host": host,
@@ -70,12 +74,12 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
         "member": os.environ.get(_MEMBER_VARIABLE),
     }
     for name, kind in (("group", str), ("identifier", str | None), ("host", str | None), ("lease_s", int | float)):
-        if not isinstance(join_request[name], kind):
-            raise TypeError(f"{name} is {join_request[name]!r}, which has the wrong type")
+        if not isinstance(value := join_request.get(name), kind):
+            raise TypeError(f"{name} is {value!r}, which has the wrong type")
     return join_request
 
 
-def to_json_object(name: str, value: Mapping[str, Any]) -> dict[str, Any]:
+def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
     """Return a copy of an argument as JSON has it.
 
     Raises:
@@ -93,11 +97,11 @@ def to_json_object(name: str, value: Mapping[str, Any]) -> dict[str, Any]:
             f"{name} has {len(text):,} bytes, and at most {MAX_METADATA_BYTES:,} are possible: every host keeps it in "
             "memory; store larger things elsewhere, and name the place here"
         )
-    found: dict[str, Any] = json.loads(text)
+    found: JsonObject = json.loads(text)
     return found
 
 
-def _encode_service(name: str, address: Service) -> dict[str, Any]:
+def _encode_service(name: str, address: Service) -> ServedFields | JsonObject:
     """Return the entry of the message `join` for a service and its address."""
     if isinstance(address, int):
         return {"service": name, "port": address}
@@ -109,7 +113,7 @@ def _encode_service(name: str, address: Service) -> dict[str, Any]:
     return {"service": name, "host": host.strip("[]"), "port": int(port)}
 
 
-def _encode_hosts(hosts: Sequence[str], this_host: str | None) -> dict[str, Any]:
+def _encode_hosts(hosts: Sequence[str], this_host: str | None) -> JoinHostsFields:
     if isinstance(hosts, str):
         hosts = [each.strip() for each in hosts.split(",") if each.strip()]
     if not all(isinstance(each, str) for each in hosts):
@@ -117,7 +121,7 @@ def _encode_hosts(hosts: Sequence[str], this_host: str | None) -> dict[str, Any]
     return {"addresses": list(hosts), "this": this_host}
 
 
-def _encode_etcd(etcd: Etcd | str | Sequence[str] | None) -> dict[str, Any] | None:
+def _encode_etcd(etcd: Etcd | str | Sequence[str] | None) -> JoinEtcdFields | None:
     if not etcd:
         return None
     if isinstance(etcd, str):
@@ -126,7 +130,9 @@ def _encode_etcd(etcd: Etcd | str | Sequence[str] | None) -> dict[str, Any] | No
         etcd = Etcd(endpoints=etcd)
     if isinstance(etcd.endpoints, str) or not all(isinstance(each, str) for each in etcd.endpoints):
         raise TypeError(f"etcd has the endpoints {etcd.endpoints!r}; give a list such as ['a1:2379', 'a2:2379']")
-    # The daemon has another working directory.
-    files = {name: getattr(etcd, name) for name in ("ca", "cert", "key", "password_file")}
-    absolute = {name: os.path.abspath(path) for name, path in files.items() if path is not None}
-    return {"endpoints": list(etcd.endpoints), "user": etcd.user, **absolute}
+    fields: JoinEtcdFields = {"endpoints": list(etcd.endpoints), "user": etcd.user}
+    for name in ("ca", "cert", "key", "password_file"):
+        if (path := getattr(etcd, name)) is not None:
+            # The daemon has another working directory.
+            fields[name] = os.path.abspath(path)
+    return fields

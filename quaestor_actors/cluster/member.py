@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from itertools import count
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quaestor_actors.cluster.errors import MessageError
 from quaestor_actors.cluster.join_request import to_json_object
@@ -14,6 +14,9 @@ from quaestor_actors.cluster.peer import Peer
 from quaestor_actors.cluster.terms import read_boot_clock
 from quaestor_actors.cluster.view import with_leader_flag
 from quaestor_actors.util.tracing import build_trace_headers
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import AskFields, ChangeFields, TellFields
 
 ANSWER_TIMEOUT_S = 10.0
 ANSWER_GRACE_S = 1.0
@@ -79,7 +82,7 @@ class BaseCluster:
         Raises:
             ClusterError: this process is no member.
         """
-        fields: dict[str, Any] = {}
+        fields: ChangeFields = {}
         if metadata is not None:
             fields["metadata"] = to_json_object("metadata", metadata)
         if standby is not None:
@@ -107,21 +110,20 @@ class BaseCluster:
         self._membership.check_is_member()
         self._post_message(None, message)
 
-    def _post_message(self, to: str | None, message: Any) -> None:
+    def _post_message(self, to: str | None, message: object) -> None:
         if missing_feature := self._membership.outbox.explain_missing_ability("messages"):
             raise MessageError(missing_feature)
         if self._membership.outbox.is_behind:
             raise MessageError("too many messages wait for the peers daemon: send fewer, or use `ask`, which waits")
-        self._membership.post({"tell": {"to": to, **_encode_with_trace(message)}})
+        self._membership.post({"tell": _build_tell_fields(to, message)})
 
-    def _build_question(self, to: str | None, message: Any, timeout_s: float) -> dict[str, Any]:
+    def _build_question(self, to: str | None, message: object, timeout_s: float) -> AskFields:
         """Return the request that asks a member, or the leader."""
         return {
-            "to": to,
             "key": f"{self._key_prefix}-{next(self._question_numbers)}",
             "timeout_s": timeout_s,
             "until": read_boot_clock() + timeout_s,
-            **_encode_with_trace(message),
+            **_build_tell_fields(to, message),
         }
 
     def stats(self) -> Stats:
@@ -135,8 +137,12 @@ class BaseCluster:
         )
 
 
-def _encode_with_trace(message: Any) -> dict[str, Any]:
+def _build_tell_fields(to: str | None, message: object) -> TellFields:
+    """Return the receiver, the content and the trace headers of a message."""
     from quaestor_actors.cluster.message_content import encode_content  # noqa: PLC0415 - only few members send messages
 
     trace = build_trace_headers()
-    return {**encode_content(message), **({"trace": trace} if trace else {})}
+    fields: TellFields = {"to": to, **encode_content(message)}  # type: ignore[typeddict-item]  # mypy wants `trace` here
+    if trace:
+        fields["trace"] = trace
+    return fields

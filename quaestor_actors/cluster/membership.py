@@ -13,12 +13,12 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import ceil, inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, cast
 
-from quaestor_actors.cluster.control_socket import DaemonConnection, Message, connect
+from quaestor_actors.cluster.control_socket import DaemonConnection, connect, encode_line
 from quaestor_actors.cluster.errors import (
     ClusterError,
     IdentifierTakenError,
@@ -33,6 +33,18 @@ from quaestor_actors.cluster.view import EMPTY_VIEW, build_view, diff_views, par
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.daemon_starter import DaemonStarter
+    from quaestor_actors.cluster.protocol import (
+        ChangeFields,
+        DaemonMessage,
+        GroupFields,
+        JoinedFields,
+        JoinFields,
+        MessageFields,
+        RequestFields,
+        RequestName,
+        ServiceMessage,
+        StopFields,
+    )
 
 START_TIMEOUT_S = 20.0
 FIRST_POLL_INTERVAL_S = 0.01
@@ -60,7 +72,7 @@ MAX_SEND_SLICE_S = 0.05
 class GroupMembership:
     """This process's membership in a group. All methods may be called from any thread, and from signal handlers."""
 
-    def __init__(self, join_request: Mapping[str, Any], *, directory: str) -> None:
+    def __init__(self, join_request: JoinFields, *, directory: str) -> None:
         """Begin to join.
 
         Args:
@@ -68,9 +80,10 @@ class GroupMembership:
             directory: the directory of the peers daemon.
         """
         self._join_request = {name: value for name, value in join_request.items() if value is not None}
+        """The fields of the next `join`, with all changes since the first one."""
         self._directory = directory
         self._pid = os.getpid()
-        self._lease_s = float(self._join_request.get("lease_s", 5.0))
+        self._lease_s = float(join_request.get("lease_s", 5.0))
         self.view = EMPTY_VIEW
         self.identifier = ""
         self.etcd = ""
@@ -82,7 +95,7 @@ class GroupMembership:
         """The time until which the view of the group is certain."""
         self._awaits_term = False
         """Whether the daemon is about to say if this process leads. Until then, the view stays as it was."""
-        self._delayed_messages: list[tuple[str, Any]] = []
+        self._delayed_messages: list[tuple[str, DaemonMessage]] = []
         """The messages about a new term, held until the state copies are read again: those may miss a restore."""
         self._has_unpublished_updates = False
         """Whether the daemon has sent an update that is not in the view yet."""
@@ -99,7 +112,7 @@ class GroupMembership:
         self._leave_deadline = inf
         self._last_received_at = self._next_heartbeat_at = self._next_poll_at = 0.0
         self.outbox = MemberOutbox()
-        self._unsent_changes: dict[str, Any] = {}
+        self._unsent_changes: ChangeFields = {}
         """The changes to the join request that have not been sent to the daemon yet."""
         # Both change without the lock: a finalizer must not wait for it, because this thread may have ended with it.
         self._listeners: dict[int, Listener] = {}
@@ -110,9 +123,9 @@ class GroupMembership:
         self.lock = threading.RLock()
         """The lock under which all state of the membership changes."""
         self._change_condition = threading.Condition(self.lock)
-        self._early_messages: deque[Mapping[str, Any]] = deque(maxlen=MAX_EARLY_MESSAGES)
+        self._early_messages: deque[MessageFields] = deque(maxlen=MAX_EARLY_MESSAGES)
         """Messages that came before the program had a function for them."""
-        self._message_handler: Callable[[Mapping[str, Any]], object] = self._early_messages.append
+        self._message_handler: Callable[[MessageFields], object] = self._early_messages.append
         self._terms = TermTracker(
             join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_stop
         )
@@ -294,7 +307,7 @@ class GroupMembership:
 
     # Requests
 
-    def update_join_request(self, fields: Mapping[str, Any]) -> None:
+    def update_join_request(self, fields: ChangeFields) -> None:
         """Change the metadata, or whether the member may lead.
 
         Raises:
@@ -302,7 +315,7 @@ class GroupMembership:
         """
         with self._change_condition:
             self.check_is_member()
-            self._join_request |= fields
+            self._join_request.update(fields)
             self._unsent_changes |= fields
             self._wake_thread()
 
@@ -317,7 +330,7 @@ class GroupMembership:
             self.outbox.add_request(request, self._terms.find_worker_term(request.worker))
             self._wake_thread()
 
-    def ask(self, name: str, fields: Mapping[str, Any], timeout_s: float | None = None) -> Message:
+    def ask(self, name: RequestName, fields: RequestFields, timeout_s: float | None = None) -> DaemonMessage:
         """Ask the daemon a question, and return the answer; the errors are those of `DaemonRequest.unwrap_answer`."""
         # Like `wait_until`, this gives up the lock, which a signal handler may have from what it has interrupted.
         answered = threading.Condition(self.lock)
@@ -334,13 +347,13 @@ class GroupMembership:
 
     # Messages
 
-    def post(self, message: Message) -> None:
+    def post(self, message: ServiceMessage) -> None:
         """Send the daemon a message that needs no answer. While there is no connection, it waits."""
         with self._change_condition:
             self.outbox.post(message)
             self._wake_thread()
 
-    def set_message_handler(self, handler: Callable[[Mapping[str, Any]], object]) -> None:
+    def set_message_handler(self, handler: Callable[[MessageFields], object]) -> None:
         """Call a function for each message of another member. It must not block, and raise no error."""
         with self._change_condition:
             self._message_handler = handler
@@ -390,7 +403,7 @@ class GroupMembership:
             if self._connection is not None:
                 with self._change_condition:
                     join_request, self._unsent_changes = dict(self._join_request), {}
-                self._connection.send({"join": join_request})
+                self._connection.send_line(encode_line({"join": join_request}))
                 while not self._is_over and self._exchange_messages(self._connection):
                     pass
         except JoinError as error:
@@ -472,7 +485,7 @@ class GroupMembership:
             has_updates = not is_open
             for message in connection.iter_messages():
                 for name, fields in message.items():
-                    self._handle_or_delay(name, fields)
+                    self._handle_or_delay(name, cast("DaemonMessage", {name: fields}))
                     has_updates = has_updates or name not in ANSWER_MESSAGES
             while self._delayed_messages and not self._is_over and not self.outbox.has_outdated_answer:
                 self._handle_message(*self._delayed_messages.pop(0))
@@ -543,39 +556,41 @@ class GroupMembership:
             self._next_poll_at = at
             return at
 
-    def _handle_or_delay(self, name: str, fields: Any) -> None:
-        begins_term = name == "leads" and fields["token"] not in {None, self._terms.token}
+    def _handle_or_delay(self, name: str, message: DaemonMessage) -> None:
+        begins_term = name == "leads" and message["leads"]["token"] not in {None, self._terms.token}
         if (begins_term and self.outbox.has_outdated_answer) or (self._delayed_messages and name in {"leads", "stop"}):
-            self._delayed_messages.append((name, fields))
+            self._delayed_messages.append((name, message))
         else:
-            self._handle_message(name, fields)
+            self._handle_message(name, message)
 
-    def _handle_message(self, name: str, fields: Any) -> None:
+    def _handle_message(self, name: str, message: DaemonMessage) -> None:
+        """Handle a message whose only key is `name`."""
         match name:
             case "joined":
-                self._on_joined(fields)
+                self._on_joined(message[name])
             case "refused":
-                error = IdentifierTakenError if fields["kind"] == "taken" else JoinError
-                raise error(fields["reason"])
+                error = IdentifierTakenError if message[name]["kind"] == "taken" else JoinError
+                raise error(message[name]["reason"])
             case "group":
-                self._on_group_changed(fields)
+                self._on_group_changed(message[name])
             case "leads":
+                fields = message[name]
                 self._terms.update_term(fields["token"], fields["until"])
                 self._view_valid_until, self._awaits_term, self._has_joined = fields["until"], False, True
             case "stop":
-                self._on_stop_request(fields)
+                self._on_stop_request(message[name])
             case "trouble":
-                self._on_etcd_error(fields["reason"] or "")
+                self._on_etcd_error(message[name]["reason"] or "")
             case "left":
                 self._end_membership()
             case "written" | "value" | "failed" | "handed" | "answered" | "state" | "stale":
-                self.outbox.receive(name, fields)
+                self.outbox.receive(message[name]["id"], message)
             case "message":
-                self._message_handler(fields)
+                self._message_handler(message[name])
             case _:
                 """A later version may send more."""
 
-    def _on_stop_request(self, fields: Mapping[str, Any]) -> None:
+    def _on_stop_request(self, fields: StopFields) -> None:
         self._terms.stop(fields["why"], token=fields["token"])
         self._leader_change_reason = fields["why"]
         for request in self.outbox.pending_requests:
@@ -589,7 +604,7 @@ class GroupMembership:
             get_logger().warning("cannot join %s yet: %s", self._join_request["group"], reason)
         self._etcd_error = reason
 
-    def _on_joined(self, fields: Mapping[str, Any]) -> None:
+    def _on_joined(self, fields: JoinedFields) -> None:
         self.identifier, self.etcd = fields["identifier"], fields["etcd"]
         # A daemon that starts again must not give this process another name.
         self._join_request["identifier"] = self.identifier
@@ -600,7 +615,7 @@ class GroupMembership:
         self._is_connected = self._awaits_term = self._has_unpublished_updates = True
         self._etcd_error = ""
 
-    def _on_group_changed(self, fields: Mapping[str, Any]) -> None:
+    def _on_group_changed(self, fields: GroupFields) -> None:
         self._has_unpublished_updates = True
         for gone in fields["gone"]:
             self._peers.pop(gone["identifier"], None)
@@ -612,7 +627,9 @@ class GroupMembership:
             # The program may see both steps as one: a leader ends, and another one begins. The first has the reason.
             self._leader_change_reason = fields["why"]
         # `leads` follows. Until then, `is_leader` would contradict the event.
-        self._awaits_term = self._leader == self.identifier and leader["token"] != self._terms.token
+        self._awaits_term = (
+            leader is not None and self._leader == self.identifier and leader["token"] != self._terms.token
+        )
 
     def _publish_view(self) -> None:
         """Replace the view by the current state if that differs, and send the differences to all listeners."""

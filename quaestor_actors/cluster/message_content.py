@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import ContentFields
 
 MAX_MESSAGE_BYTES = 1_000_000
 """The maximum size of a message. Larger messages would delay the others."""
 
 
-def encode_content(message: Any) -> dict[str, str]:
+def encode_content(message: object) -> ContentFields:
     """Return the fields for the content of a message.
 
     Raises:
@@ -27,12 +29,12 @@ def encode_content(message: Any) -> dict[str, str]:
     return {"body": text}
 
 
-def decode_content(fields: Mapping[str, Any]) -> Any:
+def decode_content(fields: ContentFields) -> Any:
     """Return the content of a message."""
     return b64decode(fields["bytes"]) if "bytes" in fields else json.loads(fields.get("body", "null"))
 
 
-def encode_json(value: Any, *, what: str) -> str:
+def encode_json(value: object, *, what: str) -> str:
     """Return a value as JSON.
 
     Raises:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from itertools import count
-from typing import Any
+from typing import TYPE_CHECKING
 
-from quaestor_actors.cluster.control_socket import DaemonConnection, Message, encode_line
+from quaestor_actors.cluster.control_socket import DaemonConnection, encode_line
 from quaestor_actors.cluster.request import ABILITIES, DaemonRequest
 from quaestor_actors.cluster.terms import TermState, read_boot_clock
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, ServiceMessage
+    from quaestor_actors.util.json_types import Json
 
 MAX_UNSENT_BYTES = 64_000_000
 
@@ -52,7 +56,7 @@ class MemberOutbox:
         """Return an error message if the daemon is too old to have an ability; empty: it has it."""
         return self._missing_abilities.get(ability, "")
 
-    def post(self, message: Message) -> None:
+    def post(self, message: ServiceMessage) -> None:
         """Add a message that needs no answer."""
         line = encode_line(message)
         self._posted_bytes += len(line)
@@ -74,10 +78,10 @@ class MemberOutbox:
             # before the next question, or with the next heartbeat.
             self._send_queue.append(request)
 
-    def receive(self, name: str, fields: Mapping[str, Any]) -> None:
+    def receive(self, request_id: Json, answer: DaemonMessage) -> None:
         """Pass an answer to the request that it belongs to."""
-        if (request := self._requests.get(fields["id"])) is not None:
-            request.receive(name, fields)
+        if isinstance(request_id, int) and (request := self._requests.get(request_id)) is not None:
+            request.receive(answer)
 
     def on_connected(self, pid: int, abilities: Collection[str]) -> None:
         """Record the daemon's pid and abilities. Questions that need other abilities would end the connection."""
@@ -124,6 +128,6 @@ class MemberOutbox:
                 each.is_queued = False
             elif each.number in self._requests:
                 each.is_queued, each.is_sent = False, True
-                connection.send(each.build_message())
+                connection.send_line(each.encode())
             elif each.is_sent:
                 connection.send({"forget": {"id": each.number}})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from quaestor_actors.cluster.errors import JoinError
 from quaestor_actors.cluster.peer import Peer
@@ -48,7 +47,7 @@ def read_other_peers(own: Peer, peers: object) -> dict[str, Peer]:
     return found
 
 
-def _parse_peer(place: str, document: Any) -> Peer:
+def _parse_peer(place: str, document: object) -> Peer:
     if not isinstance(document, Mapping):
         raise JoinError(f"{place} is {document!r}; write an object such as {_EXAMPLE_PEER}")
     metadata = document.get("metadata") or {}

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from quaestor_actors.cluster.control_socket import Message
+from quaestor_actors.cluster.control_socket import encode_line
 from quaestor_actors.cluster.errors import (
     ChangesLostError,
     ClusterError,
@@ -18,6 +18,9 @@ from quaestor_actors.cluster.errors import (
 )
 from quaestor_actors.cluster.terms import TermState
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, FailureKind, RequestFields, RequestName
+
 REQUEST_TIMEOUT_S = 10.0
 HAND_OVER_TIMEOUT_S = 15.0
 
@@ -29,15 +32,15 @@ class DaemonRequest:
 
     def __init__(
         self,
-        name: str,
-        fields: Mapping[str, Any],
+        name: RequestName,
+        fields: RequestFields,
         worker: int,
         wake: Callable[[], object],
         timeout_s: float | None = None,
     ) -> None:
         """Take the message, the thread or task that awaits the answer, a function that wakes it, and a timeout."""
         self._wake = wake
-        self.name = name
+        self.name: RequestName = name
         self.fields = fields
         self.worker = worker
         self.timeout_s = timeout_s or (HAND_OVER_TIMEOUT_S if name == "hand_over" else REQUEST_TIMEOUT_S)
@@ -47,15 +50,15 @@ class DaemonRequest:
         self.is_queued = True
         """Whether the request is about to be sent, for the first time or again."""
         self.is_sent = False
-        self.answer: Message | None = None
+        self.answer: DaemonMessage | None = None
 
-    def build_message(self) -> Message:
-        """Return the message that is sent to the daemon."""
-        return {self.name: {**self.fields, "id": self.number}}
+    def encode(self) -> bytes:
+        """Return the line that is sent to the daemon."""
+        return encode_line({self.name: {**self.fields, "id": self.number}})
 
-    def receive(self, name: str, fields: Mapping[str, Any]) -> None:
+    def receive(self, answer: DaemonMessage) -> None:
         """Take an answer, on the membership's thread."""
-        self.finish({name: fields})
+        self.finish(answer)
 
     @property
     def required_ability(self) -> str:
@@ -72,17 +75,17 @@ class DaemonRequest:
         """Whether the program has an answer from a previous connection, which this one has yet to replace."""
         return False
 
-    def fail(self, kind: str, reason: str) -> None:
+    def fail(self, kind: FailureKind, reason: str) -> None:
         """Finish the request with a failure, unless it has an answer already."""
         self.finish({"failed": {"kind": kind, "reason": reason}})
 
-    def finish(self, answer: Message) -> None:
+    def finish(self, answer: DaemonMessage) -> None:
         """Set the answer and wake the waiter, unless there is one already. The caller holds the membership's lock."""
         if self.answer is None:
             self.answer = answer
             self._wake()
 
-    def unwrap_answer(self) -> Message:
+    def unwrap_answer(self) -> DaemonMessage:
         """Return the answer.
 
         Raises:
@@ -98,16 +101,16 @@ class DaemonRequest:
             raise error(f"no answer within {self.timeout_s:g} s; the request may have taken effect or not")
         if (failed := self.answer.get("failed")) is not None:
             kind = _ERROR_CLASSES.get(
-                (self.name, failed["kind"]), _ERROR_CLASSES.get(("", failed["kind"]), ClusterError)
+                (self.name, failed["kind"]), _ERROR_CLASSES.get((None, failed["kind"]), ClusterError)
             )
             raise kind(failed["reason"])
         return self.answer
 
 
-_ABILITY_BY_REQUEST = {"ask": "messages", "follow": "states", "get": "states", "set": "states"}
+_ABILITY_BY_REQUEST: dict[RequestName, str] = {"ask": "messages", "follow": "states", "get": "states", "set": "states"}
 ABILITIES = frozenset(_ABILITY_BY_REQUEST.values())
-_NON_IDEMPOTENT_REQUESTS = frozenset({"hand_over", "set"})
-_ERROR_CLASSES: dict[tuple[str, str], type[ClusterError]] = {
+_NON_IDEMPOTENT_REQUESTS: frozenset[RequestName] = frozenset({"hand_over", "set"})
+_ERROR_CLASSES: dict[tuple[RequestName | None, FailureKind], type[ClusterError]] = {
     ("write", "not_leader"): NotLeaderError,
     ("hand_over", "not_leader"): HandOverError,
     ("hand_over", "input"): HandOverError,
@@ -116,7 +119,9 @@ _ERROR_CLASSES: dict[tuple[str, str], type[ClusterError]] = {
     ("set", "changed"): ValueChangedError,
     ("ask", "timeout"): NoAnswerError,
     ("ask", "lost"): NoAnswerError,
-    **{("ask", kind): MessageError for kind in ("no_member", "failed", "input")},
+    ("ask", "no_member"): MessageError,
+    ("ask", "failed"): MessageError,
+    ("ask", "input"): MessageError,
     ("follow", "gone"): ChangesLostError,
-    ("", "etcd"): StoreUnavailableError,
+    (None, "etcd"): StoreUnavailableError,
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from copy import deepcopy
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quaestor_actors.cluster.draft import Draft
 from quaestor_actors.cluster.errors import NotLeaderError, StoreUnavailableError, ValueChangedError
@@ -20,6 +20,9 @@ from quaestor_actors.cluster.state_values import (
     validate_name,
     validate_state_key,
 )
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import SetFields
 
 Result = TypeVar("Result")
 
@@ -118,7 +121,7 @@ class BaseState(Mapping[str, Any]):
 
     def _build_change_request(
         self, texts: Mapping[str, str | None], revisions: Mapping[str, int] | None = None
-    ) -> dict[str, Any]:
+    ) -> SetFields:
         """Return the request for a change.
 
         Args:
@@ -160,7 +163,7 @@ class State(BaseState):
             StoreUnavailableError: etcd does not answer, or has no majority.
         """
         found = self._membership.ask("get", {"state": self.name, "key": validate_state_key(key)})["value"]
-        return decode_value(found["value"], key) if "value" in found else default
+        return default if (text := found.get("value")) is None else decode_value(text, key)
 
     def __setitem__(self, key: str, value: Any) -> None:
         """Write a value, as `write` does."""
@@ -247,7 +250,7 @@ class State(BaseState):
                 self._membership.outbox.forget(log)
             log = None if self._membership.is_over else log.create_next_feed()
 
-    def _write_and_wait(self, fields: dict[str, Any]) -> None:
+    def _write_and_wait(self, fields: SetFields) -> None:
         revision = self._membership.ask("set", fields)["written"]["revision"]
         self._membership.wait_until(partial(self._has_seen_change, fields["values"], revision), REQUEST_TIMEOUT_S)
 

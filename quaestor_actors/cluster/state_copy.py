@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import DaemonRequest
 from quaestor_actors.cluster.state_values import decode_value
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, FollowFields, StateEntryFields, StateFields
 
 MAX_BUFFERED_BYTES = 20_000_000
 """The approximate limit for the changes in memory that a slow program has not read. etcd keeps the rest."""
@@ -28,6 +30,8 @@ def _wake_nobody() -> None:
 class StateFeed(DaemonRequest):
     """A question whose answers are a state, or its changes. It has `answer` only when there will be no more of them."""
 
+    fields: FollowFields
+
     def __init__(self, state: str, *, since: int | None, unsafe: bool) -> None:
         """Take the name of the state, and the revision up to which it is known."""
         super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_wake_nobody)
@@ -35,16 +39,16 @@ class StateFeed(DaemonRequest):
         self.stale_reason = ""
         """The reason why the daemon may not have sent everything yet."""
 
-    def receive(self, name: str, fields: Mapping[str, Any]) -> None:
+    def receive(self, answer: DaemonMessage) -> None:
         """Handle an answer: a part of the state, a report that it is stale, or a failure."""
-        if name == "state":
-            self.apply_part(fields)
-        elif name == "stale":
-            self.stale_reason = fields["reason"] or ""
+        if "state" in answer:
+            self.apply_part(answer["state"])
+        elif "stale" in answer:
+            self.stale_reason = answer["stale"]["reason"] or ""
         else:
-            super().receive(name, fields)
+            super().receive(answer)
 
-    def apply_part(self, fields: Mapping[str, Any]) -> None:
+    def apply_part(self, fields: StateFields) -> None:
         """Apply a part of the state, or of a change."""
         raise NotImplementedError
 
@@ -68,12 +72,12 @@ class StateCopy(StateFeed):
         """Whether a program may be reading `_entries` as a whole, so that a change needs a new one."""
         self._awaits_snapshot = False
 
-    def build_message(self) -> Message:
+    def encode(self) -> bytes:
         """Return the request for the whole state, and drop the parts that a broken connection has brought."""
         self._partial_entries = []
         self._awaits_snapshot = True
         self.stale_reason = "the state is being read"
-        return super().build_message()
+        return super().encode()
 
     @property
     def is_outdated(self) -> bool:
@@ -83,7 +87,7 @@ class StateCopy(StateFeed):
     @property
     def end_reason(self) -> str:
         """The reason why no more changes come, such as an etcd that refuses its user; empty: they still come."""
-        return "" if self.answer is None else str(self.answer["failed"]["reason"])
+        return "" if self.answer is None else self.answer["failed"]["reason"]
 
     def has_progressed(self, previous_parts: int) -> bool:
         """Return whether the state is known, or cannot be read, or more parts of it have arrived."""
@@ -106,7 +110,7 @@ class StateCopy(StateFeed):
     def __len__(self) -> int:
         return len(self._entries)
 
-    def apply_part(self, fields: Mapping[str, Any]) -> None:
+    def apply_part(self, fields: StateFields) -> None:
         """Apply the whole state, changes that were made together, or a part of either."""
         if fields["revision"] != self._partial_revision:
             # If the daemon loses etcd while it sends the state, it begins anew.
@@ -136,19 +140,19 @@ class ChangeFeed(StateFeed):
         """Begin after a revision."""
         super().__init__(state, since=revision, unsafe=True)
         self._revision = revision
-        self._unread_changes: deque[Mapping[str, Any]] = deque()
-        self._partial_entries: list[Mapping[str, Any]] = []
+        self._unread_changes: deque[StateEntryFields] = deque()
+        self._partial_entries: list[StateEntryFields] = []
         self._buffered_bytes = 0
         self._is_full = False
         """Whether the buffer is full because the program is slow, so that all further changes are dropped."""
 
-    def build_message(self) -> Message:
+    def encode(self) -> bytes:
         """Return the request for all changes that are not known yet."""
         self.fields = {**self.fields, "since": self._revision}
         self._partial_entries = []
-        return super().build_message()
+        return super().encode()
 
-    def apply_part(self, fields: Mapping[str, Any]) -> None:
+    def apply_part(self, fields: StateFields) -> None:
         """Buffer changes that were made together, or a part of them."""
         if self._is_full:
             return
@@ -184,7 +188,7 @@ class ChangeFeed(StateFeed):
         """Return the changes that have come, each of them once."""
         while self._unread_changes:
             each = self._unread_changes.popleft()
-            # Not in `take`: if another program has written no JSON, this must fail, and not the membership's thread.
+            # If another program has written no JSON, this call must fail, and not the membership's thread.
             value = decode_value(each["value"], each["key"]) if "value" in each else None
             # A program that stops before it has read all changes of one revision gets all of them again.
             is_last = not self._unread_changes or self._unread_changes[0]["revision"] != each["revision"]

@@ -36,7 +36,7 @@ def validate_state_key(key: str) -> str:
     return validate_name(key, what="a key")
 
 
-def encode_values(values: Mapping[str, Any]) -> dict[str, str | None]:
+def encode_values(values: Mapping[str, object]) -> dict[str, str | None]:
     """Return values as JSON.
 
     Raises:

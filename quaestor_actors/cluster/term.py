@@ -10,6 +10,7 @@ from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.terms import TermState
 
 if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import WriteFields
     from quaestor_actors.cluster.state import State
 
 
@@ -71,7 +72,7 @@ class Term(BaseTerm):
         return open_state(self._membership, name, unsafe=unsafe, token=self.token)
 
 
-def build_write_fields(token: int, key: str, value: str | None) -> dict[str, int | str | None]:
+def build_write_fields(token: int, key: str, value: str | None) -> WriteFields:
     """Return the fields of the message `write`.
 
     Raises:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import copy
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.cluster.peer import Changed, Event, Joined, LeaderChanged, Left, Peer
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import PeerDocument
 
 _DEFAULT_REASON = "this process had lost its connection meanwhile"
 """The reason that is given for changes for which the daemon has sent none."""
@@ -41,7 +44,7 @@ def with_leader_flag(peer: Peer, *, is_leader: bool) -> Peer:
     return found
 
 
-def parse_peer(document: Mapping[str, Any]) -> Peer:
+def parse_peer(document: PeerDocument) -> Peer:
     """Return the member that a document of the daemon describes."""
     return Peer(
         document["host"],

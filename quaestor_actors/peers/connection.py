@@ -9,12 +9,16 @@ import os
 import socket
 from collections import deque
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, Message, encode_line, read_peer_credentials
+from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, encode_line, read_peer_credentials
 from quaestor_actors.core.process_id import ProcessId
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, RefusalKind
+    from quaestor_actors.util.json_types import Json, JsonObject
 
 MAX_NESTING_DEPTH = 50
 """The maximum depth to which the objects and lists of a message may be nested."""
@@ -32,7 +36,7 @@ class ControlConnection(asyncio.Protocol):
         number: int,
         *,
         refusal: str,
-        on_message: Callable[[ControlConnection, Message], None],
+        on_message: Callable[[ControlConnection, JsonObject], None],
         on_closed: Callable[[ControlConnection], None],
     ) -> None:
         """Store the connection's number and callbacks.
@@ -138,7 +142,7 @@ class ControlConnection(asyncio.Protocol):
         """Wait until the process has read most of what was sent."""
         await self._writable_event.wait()
 
-    def send(self, message: Message) -> None:
+    def send(self, message: DaemonMessage) -> None:
         """Send a message."""
         self.send_line(encode_line(message))
 
@@ -155,7 +159,7 @@ class ControlConnection(asyncio.Protocol):
             return
         self._transport.write(line)
 
-    def refuse(self, kind: str, reason: str) -> None:
+    def refuse(self, kind: RefusalKind, reason: str) -> None:
         """Tell the process why the daemon refuses it, and close the connection."""
         self.send({"refused": {"kind": kind, "reason": reason}})
         self.close()
@@ -168,7 +172,7 @@ class ControlConnection(asyncio.Protocol):
             asyncio.get_running_loop().call_later(STUCK_READER_TIMEOUT_S, self._transport.abort)
 
 
-def _parse_message(line: bytes) -> dict[str, Any]:
+def _parse_message(line: bytes) -> JsonObject:
     """Return the message of a line.
 
     Raises:
@@ -186,8 +190,8 @@ def _parse_message(line: bytes) -> dict[str, Any]:
     return message
 
 
-def _check_depth(message: Message) -> None:
-    level: list[Any] = [message]
+def _check_depth(message: JsonObject) -> None:
+    level: list[Json] = [message]
     for _ in range(MAX_NESTING_DEPTH):
         inner = (each.values() if isinstance(each, dict) else each for each in level if isinstance(each, dict | list))
         level = [value for values in inner for value in values]

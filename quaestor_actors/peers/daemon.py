@@ -10,14 +10,13 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Mapping
 from enum import Enum, auto
 from resource import RLIMIT_NOFILE, getrlimit
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.daemon_directory import LISTEN_BACKLOG, DaemonDirectory, has_socket, remove_socket
 from quaestor_actors.peers.own_etcd import OwnEtcd
@@ -26,6 +25,10 @@ from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.requests import RequestDispatcher
 from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.snapshot import build_snapshot, list_services
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import ServiceDocument
+    from quaestor_actors.util.json_types import JsonObject
 
 CHECK_INTERVAL_S = 1.0
 RESERVED_FILES = 50
@@ -66,7 +69,7 @@ class PeersDaemon:
         self._connections: dict[int, ControlConnection] = {}
         self._last_connection_number = 0
         self._max_connections = (getrlimit(RLIMIT_NOFILE)[0] - RESERVED_FILES) // 2
-        self._service_followers: dict[int, list[dict[str, Any]] | None] = {}
+        self._service_followers: dict[int, list[ServiceDocument] | None] = {}
         """The connections that follow the services, each with the last list that it got."""
         self._etcd = OwnEtcd(etcd)
         self._process_lock = ProcessLock(ProcessRole.PEERS_DAEMON, directory.path)
@@ -162,13 +165,13 @@ class PeersDaemon:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._stop_after_error(error, "a task has failed")
 
-    def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: Mapping[str, object]) -> None:
         error = context.get("exception")
         if isinstance(error, OSError) and error.errno in {errno.EMFILE, errno.ENFILE}:
             # asyncio accepts the next connection after a second.
             self._log.error("a service must wait: %s", error.strerror)
         else:
-            self._stop_after_error(error, context["message"])
+            self._stop_after_error(error if isinstance(error, BaseException) else None, str(context["message"]))
 
     def _stop_after_error(self, error: BaseException | None, message: str) -> None:
         self._log.error("%s", message, exc_info=error)
@@ -198,7 +201,7 @@ class PeersDaemon:
         self._requests.on_connection_lost(connection)
         self._notify_service_followers()
 
-    def _handle_message(self, connection: ControlConnection, message: Message) -> None:
+    def _handle_message(self, connection: ControlConnection, message: JsonObject) -> None:
         for name, fields in message.items():
             match name:
                 case "show":

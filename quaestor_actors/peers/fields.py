@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, TypeGuard, cast
 
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core.peers.join_request import UnusableMessageError
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import (
+        AskFields,
+        ContentFields,
+        FailureKind,
+        FollowFields,
+        GetFields,
+        MemberAnswer,
+        SetFields,
+        TellFields,
+    )
+    from quaestor_actors.util.json_types import JsonObject
 
 MAX_VALUE_BYTES = 1_000_000
 """The maximum size of a value. etcd takes requests of 1.5 MB."""
@@ -23,7 +34,7 @@ MAX_WAIT_S = 86_400.0
 _MAX_INT64 = 2**63 - 1
 
 
-def read_number(fields: Mapping[str, Any], name: str) -> int:
+def read_number(fields: JsonObject, name: str) -> int:
     """Return a field that must be a non-negative integer."""
     found = fields.get(name)
     if not isinstance(found, int) or isinstance(found, bool) or not 0 <= found <= _MAX_INT64:
@@ -31,7 +42,7 @@ def read_number(fields: Mapping[str, Any], name: str) -> int:
     return found
 
 
-def read_text(fields: Mapping[str, Any], name: str, *, is_required: bool = False) -> str:
+def read_text(fields: JsonObject, name: str, *, is_required: bool = False) -> str:
     """Return a field that must be a short text; a missing one is empty."""
     found = fields.get(name) or ""
     if not isinstance(found, str) or len(found.encode()) > MAX_TEXT_BYTES:
@@ -41,7 +52,7 @@ def read_text(fields: Mapping[str, Any], name: str, *, is_required: bool = False
     return found
 
 
-def read_value(fields: Mapping[str, Any]) -> str | None:
+def read_value(fields: JsonObject) -> str | None:
     """Return the field `value`, which is a long text or None."""
     found = fields.get("value")
     if found is not None and (not isinstance(found, str) or len(found.encode()) > MAX_VALUE_BYTES):
@@ -49,18 +60,18 @@ def read_value(fields: Mapping[str, Any]) -> str | None:
     return found
 
 
-def read_envelope(fields: Mapping[str, Any]) -> Message:
+def read_envelope(fields: JsonObject) -> TellFields:
     """Return a message for one member, for the leader or for all."""
-    to = fields.get("to")
-    found = {"to": None if to is None else read_text(fields, "to", is_required=True), **_read_content(fields)}
+    to = None if fields.get("to") is None else read_text(fields, "to", is_required=True)
+    found = cast("TellFields", {"to": to, **_read_content(fields)})
     if (trace := fields.get("trace")) is None:
         return found
     if not isinstance(trace, dict) or not all(isinstance(value, str) for value in trace.values()):
         raise UnusableMessageError("trace must be an object whose values are texts")
-    return {**found, "trace": trace}
+    return {**found, "trace": cast("dict[str, str]", trace)}
 
 
-def read_question(fields: Mapping[str, Any]) -> Message:
+def read_question(fields: JsonObject) -> AskFields:
     """Return a message that needs an answer."""
     timeout_s, until = fields.get("timeout_s"), fields.get("until")
     if not _is_duration(timeout_s) or not _is_duration(until, max_s=inf):
@@ -69,39 +80,40 @@ def read_question(fields: Mapping[str, Any]) -> Message:
     return {**read_envelope(fields), "id": fields.get("id"), "key": key, "timeout_s": timeout_s, "until": until}
 
 
-def _is_duration(value: object, *, max_s: float = MAX_WAIT_S) -> bool:
+def _is_duration(value: object, *, max_s: float = MAX_WAIT_S) -> TypeGuard[float]:
     return isinstance(value, int | float) and not isinstance(value, bool) and 0 <= value <= max_s
 
 
-def read_answer(fields: Mapping[str, Any]) -> Message:
-    """Return a member's answer to a message, or its failure."""
-    found = {"key": read_text(fields, "key", is_required=True), **_read_content(fields)}
+def read_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
+    """Return the key of a question, and a member's answer to it or its failure."""
+    key, content = read_text(fields, "key", is_required=True), _read_content(fields)
     if kind := read_text(fields, "kind"):
-        found |= {"kind": kind, "reason": str(fields.get("reason") or "")}
-    return found
+        # The daemon passes on kinds that it does not know.
+        return key, {"kind": cast("FailureKind", kind), "reason": str(fields.get("reason") or "")}
+    return key, content
 
 
-def _read_content(fields: Mapping[str, Any]) -> dict[str, str]:
+def _read_content(fields: JsonObject) -> ContentFields:
     """Return the content of a message, which the daemon does not interpret."""
     found = {name: fields[name] for name in ("body", "bytes") if name in fields}
     if not all(isinstance(each, str) for each in found.values()):
         raise UnusableMessageError("body must be the text of a JSON value, and bytes a text in base64")
-    return found
+    return cast("ContentFields", found)
 
 
-def read_follow_request(fields: Mapping[str, Any]) -> Message:
+def read_follow_request(fields: JsonObject) -> FollowFields:
     """Return a request to follow a shared state."""
     since = None if fields.get("since") is None else read_number(fields, "since")
     state = read_text(fields, "state", is_required=True)
     return {"id": fields.get("id"), "state": state, "since": since, "unsafe": fields.get("unsafe") is True}
 
 
-def read_state_key(fields: Mapping[str, Any]) -> Message:
+def read_state_key(fields: JsonObject) -> GetFields:
     """Return the name of a shared state and one of its keys."""
-    return {name: read_text(fields, name, is_required=True) for name in ("state", "key")}
+    return {"state": read_text(fields, "state", is_required=True), "key": read_text(fields, "key", is_required=True)}
 
 
-def read_change(fields: Mapping[str, Any]) -> Message:
+def read_change(fields: JsonObject) -> SetFields:
     """Return a change of a shared state, with its conditions."""
     state, values, revisions = (
         read_text(fields, "state", is_required=True),
@@ -122,7 +134,7 @@ def read_change(fields: Mapping[str, Any]) -> Message:
     return {
         "id": fields.get("id"),
         "state": state,
-        "values": values,
+        "values": cast("dict[str, str | None]", values),
         "revisions": {key: read_number(revisions, key) for key in revisions},
         "token": None if fields.get("token") is None else read_number(fields, "token"),
         "unsafe": fields.get("unsafe") is True,

@@ -11,11 +11,10 @@ import json
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, describe_failure, receive_event
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import FollowerPhase, KeyFollower
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, StoreDeniedError, StoreError, WatchBatch
@@ -30,6 +29,10 @@ from quaestor_actors.core.store_requests import (
 )
 from quaestor_actors.peers.connection import ControlConnection
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import FailureKind, StateEntryFields, StateFields
+    from quaestor_actors.util.json_types import Json
+
 MESSAGE_PART_BYTES = 200_000
 """The approximate size of the lines in which a large state is sent. Other messages come in between."""
 
@@ -41,7 +44,7 @@ class StateReader:
     """One member's request to follow one state."""
 
     connection: ControlConnection
-    request_id: Any
+    request_id: Json
     """The id that the member has given its request."""
     since: int | None
     """The member's revision after which it wants all changes; None: it wants a copy of the state."""
@@ -64,7 +67,7 @@ class StateReader:
             if not watch.readers:
                 watch.close()
 
-    def fail(self, kind: str, reason: str) -> None:
+    def fail(self, kind: FailureKind, reason: str) -> None:
         """Tell the member why it gets nothing more."""
         self.connection.send({"failed": {"id": self.request_id, "kind": kind, "reason": reason}})
         self.leave_watch()
@@ -299,16 +302,23 @@ def _encode_lines(
     parts = list(_split_into_parts(prefix, entries, offset))
     for part in parts:
         is_last = part is parts[-1] and not has_more
-        fields = {"revision": revision + offset, "entries": part, "is_whole": is_whole, "has_more": not is_last}
+        fields: StateFields = {
+            "revision": revision + offset,
+            "entries": part,
+            "is_whole": is_whole,
+            "has_more": not is_last,
+        }
         yield b"," + json.dumps(fields, separators=(",", ":")).encode()[1:] + b"}\n"
 
 
-def _split_into_parts(prefix: str, entries: Iterable[KeyValue | Deleted], offset: int) -> Iterator[list[Message]]:
+def _split_into_parts(
+    prefix: str, entries: Iterable[KeyValue | Deleted], offset: int
+) -> Iterator[list[StateEntryFields]]:
     """Divide entries among messages."""
-    part: list[Message] = []
+    part: list[StateEntryFields] = []
     size = 0
     for entry in entries:
-        document: dict[str, Any] = {"key": entry.key.removeprefix(prefix), "revision": entry.mod_revision + offset}
+        document: StateEntryFields = {"key": entry.key.removeprefix(prefix), "revision": entry.mod_revision + offset}
         if isinstance(entry, KeyValue):
             document["value"] = entry.value
             size += len(entry.value)

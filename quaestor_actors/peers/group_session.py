@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
 from quaestor_actors.adapters.machine.watched_process import WatchedProcess, close_pidfd, open_pidfd
-from quaestor_actors.cluster.control_socket import Message, encode_line
+from quaestor_actors.cluster.control_socket import encode_line
 from quaestor_actors.core.event import Event as RecordedEvent
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.peers import keys, session
@@ -55,8 +55,22 @@ from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenStore
 
 if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import (
+        DaemonMessage,
+        FailedFields,
+        FailureKind,
+        GetFields,
+        GroupFields,
+        JoinedFields,
+        SetFields,
+        StopFields,
+        ValueFields,
+        WrittenFields,
+    )
+    from quaestor_actors.cluster.snapshot import LeaderDocument, PeerDocument
     from quaestor_actors.peers.links import Link
     from quaestor_actors.peers.states import SharedStates
+    from quaestor_actors.util.json_types import Json
 
 ERROR_REPORT_DELAY_S = 2.0
 """The seconds for which etcd may fail before members are told. The daemon's own needs one to start."""
@@ -83,6 +97,17 @@ class LeaderTerm(NamedTuple):
     since: float | None
     """The start of the term in seconds since the epoch; None: unknown."""
     reason: str
+
+
+class _PendingGroupUpdate:
+    """The changes of a group that its members have yet to get."""
+
+    def __init__(self) -> None:
+        self.changed_peers: dict[str, PeerDocument] = {}
+        self.departure_reasons: dict[str, str] = {}
+        """The reason why each member is gone, by identifier."""
+        self.leader_change_reason = ""
+        self.timer: asyncio.TimerHandle | None = None
 
 
 class GroupSession:
@@ -126,8 +151,8 @@ class GroupSession:
         self._watched_processes: dict[int, WatchedProcess] = {}
         self._informed_connections: set[int] = set()
         """The connections that know the current state of their group, and get the changes."""
-        self._pending_updates: dict[str, dict[str, Any]] = {}
-        self._delayed_term_messages: dict[int, list[Message]] = {}
+        self._pending_updates: dict[str, _PendingGroupUpdate] = {}
+        self._delayed_term_messages: dict[int, list[DaemonMessage]] = {}
         """By connection: the messages about a term, delayed until the member's copies include a restore."""
         self.terms: dict[str, LeaderTerm] = {}
         self._is_closed = False
@@ -268,7 +293,7 @@ class GroupSession:
         return 0 if self._states is None else self._states.changes_by_group[group]
 
     def write_value(
-        self, connection: ControlConnection, request: object, key: str, *, value: str | None, token: int
+        self, connection: ControlConnection, request: Json, key: str, *, value: str | None, token: int
     ) -> None:
         """Write a value of the group, or delete it, on the condition that a term lasts.
 
@@ -282,35 +307,36 @@ class GroupSession:
         answer = self._write_fenced_value(self.state.local_members[connection.number], request, key, value, token)
         self._loop.spawn(self._send_answer(connection, request, answer))
 
-    def read_value(self, connection: ControlConnection, request: object, key: str) -> None:
+    def read_value(self, connection: ControlConnection, request: Json, key: str) -> None:
         """Read a value of the group."""
         answer = self._fetch_value(self.state.local_members[connection.number], request, key)
         self._loop.spawn(self._send_answer(connection, request, answer))
 
-    def write_state(self, connection: ControlConnection, request: object, fields: dict[str, Any]) -> None:
+    def write_state(self, connection: ControlConnection, request: Json, fields: SetFields) -> None:
         """Change a key of a shared state."""
         answer = self.states.write(connection, self.state.local_members[connection.number], fields)
-        self._loop.spawn(self._send_answer(connection, request, _build_outcome_message(answer, request)))
+        self._loop.spawn(self._send_answer(connection, request, _build_write_outcome(answer, request)))
 
-    def read_state(self, connection: ControlConnection, request: object, fields: dict[str, Any]) -> None:
+    def read_state(self, connection: ControlConnection, request: Json, fields: GetFields) -> None:
         """Read a key of a shared state."""
         answer = self.states.read(self.state.local_members[connection.number].group, fields["state"], fields["key"])
-        self._loop.spawn(self._send_answer(connection, request, _build_outcome_message(answer, request, name="value")))
+        self._loop.spawn(self._send_answer(connection, request, _build_value_message(answer, request)))
 
     async def _send_answer(
-        self, connection: ControlConnection, request: object, answer: Coroutine[Any, Any, dict[str, Any]]
+        self, connection: ControlConnection, request: Json, answer: Awaitable[DaemonMessage]
     ) -> None:
         try:
             connection.send(await answer)
         except StoreError as error:
-            kind = "input" if isinstance(error, StoreDeniedError) else "etcd"
+            is_denied = isinstance(error, StoreDeniedError)
+            kind: FailureKind = "input" if is_denied else "etcd"
             # The lasting error names the hosts that are missing.
-            reason = self.etcd_error if kind == "etcd" and self.etcd_error else str(error)
+            reason = self.etcd_error if self.etcd_error and not is_denied else str(error)
             connection.send({"failed": {"id": request, "kind": kind, "reason": reason}})
 
     async def _write_fenced_value(
-        self, local: LocalMember, request: object, key: str, value: str | None, token: int
-    ) -> dict[str, Any]:
+        self, local: LocalMember, request: Json, key: str, value: str | None, token: int
+    ) -> DaemonMessage:
         path = keys.build_value_key(local.group, key)
         operation: Operation = Delete(key=path) if value is None else Put(key=path, value=value)
         # The key with which a member leads is never changed, so its last revision is the token of the term.
@@ -321,7 +347,7 @@ class GroupSession:
             return {"written": {"id": request, "revision": outcome.revision + self.state.token_offset}}
         return {"failed": {"id": request, "kind": "not_leader", "reason": f"the term {token} is over"}}
 
-    async def _fetch_value(self, local: LocalMember, request: object, key: str) -> dict[str, Any]:
+    async def _fetch_value(self, local: LocalMember, request: Json, key: str) -> DaemonMessage:
         path = keys.build_value_key(local.group, key)
         listing = await self._etcd.get(path)
         found = next((entry.value for entry in listing.entries), None)
@@ -378,17 +404,19 @@ class GroupSession:
                 token = effect.token + self.state.token_offset if effect.token else None
                 self._send_term(connection, {"leads": {"token": token, "until": effect.until}}, has_term=bool(token))
             case StopLeading():
-                stop = {"token": effect.token + self.state.token_offset, "why": effect.why}
+                stop: StopFields = {"token": effect.token + self.state.token_offset, "why": effect.why}
                 self._send_term(connection, {"stop": stop}, has_term=False)
             case ForgetMember():
                 connection.send({"left": {}})
                 connection.close()
             case HandOverAnswered():
                 request = effect.request or None
-                failure = {"id": request, "kind": effect.kind, "reason": effect.reason}
-                connection.send({"failed": failure} if effect.kind else {"handed": {"id": request, "to": effect.to}})
+                if effect.kind is None:
+                    connection.send({"handed": {"id": request, "to": effect.to}})
+                else:
+                    connection.send({"failed": {"id": request, "kind": effect.kind, "reason": effect.reason}})
 
-    def _send_term(self, connection: ControlConnection, message: Message, *, has_term: bool) -> None:
+    def _send_term(self, connection: ControlConnection, message: DaemonMessage, *, has_term: bool) -> None:
         """Send messages about terms in order. A leader with an outdated copy would overwrite restored values."""
         if connection.number in self._delayed_term_messages:
             self._delayed_term_messages[connection.number].append(message)
@@ -407,7 +435,7 @@ class GroupSession:
     def _has_outdated_copy(self, connection: ControlConnection) -> bool:
         return self._states is not None and self._states.has_outdated_copy(connection.number)
 
-    def _build_joined_message(self, number: int) -> dict[str, Any]:
+    def _build_joined_message(self, number: int) -> JoinedFields:
         local = self.state.local_members[number]
         group = self.state.groups.get(local.group, GroupState())
         return {
@@ -421,38 +449,34 @@ class GroupSession:
 
     def _on_group_changed(self, effect: GroupChanged) -> None:
         group = self.state.groups.get(effect.group, GroupState())
-        update = self._pending_updates.setdefault(effect.group, {"changed": {}, "gone": {}, "timer": None})
-        update["why"] = effect.change.leader_change_reason or group.leader_change_reason
+        update = self._pending_updates.setdefault(effect.group, _PendingGroupUpdate())
+        update.leader_change_reason = effect.change.leader_change_reason or group.leader_change_reason
         for peer in effect.change.changed_peers:
-            update["gone"].pop(peer.identifier, None)
-            update["changed"][peer.identifier] = to_document(peer)
+            update.departure_reasons.pop(peer.identifier, None)
+            update.changed_peers[peer.identifier] = to_document(peer)
         for peer, why in effect.change.departed_peers:
-            update["changed"].pop(peer.identifier, None)
-            update["gone"][peer.identifier] = why
+            update.changed_peers.pop(peer.identifier, None)
+            update.departure_reasons[peer.identifier] = why
         if effect.change.has_new_leader:
             self._send_group_update(effect.group)
-        elif update["timer"] is None:
+        elif update.timer is None:
             delay_s = max(MIN_UPDATE_DELAY_S, UPDATE_DELAY_PER_MEMBER_S * len(group.members))
-            update["timer"] = asyncio.get_running_loop().call_later(delay_s, self._send_group_update, effect.group)
+            update.timer = asyncio.get_running_loop().call_later(delay_s, self._send_group_update, effect.group)
         self._record_changes(effect, group)
 
     def _send_group_update(self, name: str) -> None:
         update, group = self._pending_updates.pop(name, None), self.state.groups.get(name, GroupState())
         if update is None:
             return
-        if update["timer"] is not None:
-            update["timer"].cancel()
-        gone = [{"identifier": identifier, "why": why} for identifier, why in update["gone"].items()]
-        line = encode_line(
-            {
-                "group": {
-                    "changed": list(update["changed"].values()),
-                    "gone": gone,
-                    "leader": build_leader_document(group, self.state.token_offset),
-                    "why": update["why"],
-                }
-            }
-        )
+        if update.timer is not None:
+            update.timer.cancel()
+        fields: GroupFields = {
+            "changed": list(update.changed_peers.values()),
+            "gone": [{"identifier": identifier, "why": why} for identifier, why in update.departure_reasons.items()],
+            "leader": build_leader_document(group, self.state.token_offset),
+            "why": update.leader_change_reason,
+        }
+        line = encode_line({"group": fields})
         for number, local in self.state.local_members.items():
             connection = self._connections.get(number)
             if connection is not None and local.group == name and number in self._informed_connections:
@@ -532,19 +556,22 @@ class GroupSession:
         self._records.append(events)
 
 
-def build_leader_document(group: GroupState, offset: int) -> dict[str, Any] | None:
+def build_leader_document(group: GroupState, offset: int) -> LeaderDocument | None:
     """Return the identifier and token of a group's leader; None without one, or during a restore."""
     if group.leader is None or group.is_being_restored:
         return None
     return {"identifier": group.leader.value, "token": group.token + offset}
 
 
-async def _build_outcome_message(
-    answer: Coroutine[Any, Any, Message], request: object, *, name: str = "written"
-) -> dict[str, Any]:
-    """Return the message with the outcome of a request."""
+async def _build_write_outcome(answer: Awaitable[WrittenFields | FailedFields], request: Json) -> DaemonMessage:
     found = await answer
-    return {"failed" if "kind" in found else name: {**found, "id": request}}
+    if "kind" in found:
+        return {"failed": {**found, "id": request}}
+    return {"written": {**found, "id": request}}
+
+
+async def _build_value_message(answer: Awaitable[ValueFields], request: Json) -> DaemonMessage:
+    return {"value": {**await answer, "id": request}}
 
 
 def _build_event(subject: str, before: str | None, after: str, reason: str, *, pid: int | None = None) -> RecordedEvent:

@@ -7,14 +7,14 @@ import json
 import logging
 import socket
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from math import inf
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.adapters.keeper.admission import Admitter, explain_refusal
 from quaestor_actors.adapters.keeper.maintenance import defragment
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, has_data, to_document
 from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_leader
 from quaestor_actors.core.location import join_address, split_address
@@ -29,6 +29,10 @@ from quaestor_actors.peers.linked_hosts import LinkedHosts, build_local_etcd, lo
 from quaestor_actors.peers.links import Link
 from quaestor_actors.peers.own_etcd import UPKEEP_RULES, OwnEtcd
 from quaestor_actors.peers.stores import build_shared_etcd_spec
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import EmptyFields
+    from quaestor_actors.peers.link_protocol import AdmitAnswer, AdmitQuestion, DefragmentAnswer, DefragmentQuestion
 
 RESPONSE_TIMEOUT_S = 0.5
 CONNECT_TIMEOUT_S = 1.0
@@ -103,7 +107,7 @@ class MultiHostEtcd:
     def _record_majority_error(self, reason: str) -> None:
         self._majority_error = reason
 
-    async def handle_hello(self, _question: Message) -> Message:
+    async def handle_hello(self, _question: EmptyFields) -> Mapping[str, object]:
         """Return this host's report: its data on disk, its hosts, and the members of its etcd."""
         try:
             members = frozenset(each.member_id for each in await self._store.list_members())
@@ -114,7 +118,7 @@ class MultiHostEtcd:
             HostReport(disk=self._files.read_state(), hosts=self.hosts, members=members, invited_tickets=invited)
         )
 
-    async def handle_admit(self, question: Message) -> Message:
+    async def handle_admit(self, question: AdmitQuestion) -> AdmitAnswer:
         """Admit a host that has no data as a member of etcd."""
         if (members := self.etcd.maintenance.members) is None:
             return {"reason": f"{self._host.address} has not started its etcd yet"}
@@ -127,7 +131,7 @@ class MultiHostEtcd:
                 return {"reason": explain_refusal(self._host, error)}
         return {"cluster": found.initial_cluster, "member": found.member_id}
 
-    async def handle_defragment(self, question: Message) -> Message:
+    async def handle_defragment(self, question: DefragmentQuestion) -> DefragmentAnswer:
         """Defragment etcd's file if it needs that. The leader asks one host after the other."""
         try:
             return {"has_room": await defragment(self.etcd.store, UPKEEP_RULES, is_quiet=question["is_quiet"])}

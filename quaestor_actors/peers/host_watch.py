@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.cluster.snapshot_states import EtcdHostState
 from quaestor_actors.core.etcd.majority import describe_missing_majority
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.peers.host_watch import EtcdHostState, WatchedHost, record_host_check
+from quaestor_actors.core.peers.host_watch import WatchedHost, record_host_check
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.links import Link
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenStore
 from quaestor_actors.peers.streams import UnreachableError
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import EtcdHostSnapshot
 
 POLL_INTERVAL_S = 3.0
 RESPONSE_TIMEOUT_S = 1.5
@@ -64,16 +68,16 @@ class EtcdHostMonitor:
         if before.state is not None and (before.state is EtcdHostState.LOST) != (after.state is EtcdHostState.LOST):
             self._records.append([_build_host_event(address, is_lost=after.state is EtcdHostState.LOST)])
 
-    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[dict[str, Any]]:
+    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the hosts that keep an etcd together as plain data, this one first; none: it is another etcd."""
         if store.hosts is None:
             return []
         own = EtcdHostState.SERVES if is_serving else EtcdHostState.WAITS
-        others = [(each, self._get_host_state(each)) for each in sorted(store.other_host_addresses)]
-        return [
-            {"address": store.address, "is_here": True, "state": own, "since": None},
-            *({"address": each, "is_here": False, "state": one.state, "since": one.since} for each, one in others),
-        ]
+        hosts: list[EtcdHostSnapshot] = [{"address": store.address, "is_here": True, "state": own, "since": None}]
+        for address in sorted(store.other_host_addresses):
+            other = self._get_host_state(address)
+            hosts.append({"address": address, "is_here": False, "state": other.state, "since": other.since})
+        return hosts
 
     def explain_missing_majority(self, store: ChosenStore) -> str:
         """Return why the hosts that keep an etcd have no majority; empty: they may have one, or it is another etcd."""

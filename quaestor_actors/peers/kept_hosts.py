@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.core.peers.join_request import UnusableMessageError, parse_join_request
 from quaestor_actors.peers.stores import ChosenStore, choose_store
 from quaestor_actors.util.atomic_file import write_atomically
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import JoinFields, JoinHostsFields
+    from quaestor_actors.util.json_types import JsonObject
 
 KEPT_ETCDS_FILE_NAME = "kept.json"
 
@@ -26,10 +30,11 @@ class KeptEtcdsFile:
         """Read the file that the previous daemon has left."""
         self._log = logging.getLogger("daemon")
         try:
-            self._saved_joins: list[dict[str, Any]] = json.loads(Path(KEPT_ETCDS_FILE_NAME).read_text(encoding="utf-8"))
+            saved_joins: list[JsonObject] = json.loads(Path(KEPT_ETCDS_FILE_NAME).read_text(encoding="utf-8"))
         except (FileNotFoundError, ValueError):
-            self._saved_joins = []
-        self.previous_stores = tuple(self._parse_stores(self._saved_joins))
+            saved_joins = []
+        self._saved_joins: Sequence[Mapping[str, object]] = saved_joins
+        self.previous_stores = tuple(self._parse_stores(saved_joins))
         """The etcds that the previous daemon has kept for other hosts."""
 
     def save_stores(self, stores: Iterable[ChosenStore]) -> None:
@@ -43,7 +48,7 @@ class KeptEtcdsFile:
         except OSError as error:
             self._log.error("cannot write %s: %s", KEPT_ETCDS_FILE_NAME, error.strerror)
 
-    def _parse_stores(self, saved_joins: Iterable[dict[str, Any]]) -> Iterable[ChosenStore]:
+    def _parse_stores(self, saved_joins: Iterable[JsonObject]) -> Iterable[ChosenStore]:
         for each in saved_joins:
             try:
                 yield choose_store(parse_join_request(each))
@@ -51,9 +56,9 @@ class KeptEtcdsFile:
                 self._log.error("%s cannot be used: %s", KEPT_ETCDS_FILE_NAME, error)
 
 
-def _build_join_fields(store: ChosenStore) -> dict[str, Any]:
+def _build_join_fields(store: ChosenStore) -> JoinFields:
     """Return the fields of a `join` that leads to an etcd."""
-    hosts = {"addresses": sorted({store.address, *store.other_host_addresses}), "this": store.address}
+    hosts: JoinHostsFields = {"addresses": sorted({store.address, *store.other_host_addresses}), "this": store.address}
     return {
         "group": KEPT_ETCDS_FILE_NAME,
         "hosts": hosts,

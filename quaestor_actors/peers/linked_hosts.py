@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership
@@ -13,6 +14,9 @@ from quaestor_actors.core.etcd.membership import CannotJoinError, ListedMember
 from quaestor_actors.core.peers.hosts import build_etcd_host
 from quaestor_actors.peers.links import Link
 from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError
+
+if TYPE_CHECKING:
+    from quaestor_actors.peers.link_protocol import AdmitQuestion
 
 RESPONSE_TIMEOUT_S = 1.0
 ADMISSION_TIMEOUT_S = 12.0
@@ -57,7 +61,7 @@ class LinkedHosts:
         Raises:
             CannotJoinError: it refuses.
         """
-        question = {"url": self._this.url, "name": self._this.address, "ticket": ticket}
+        question: AdmitQuestion = {"url": self._this.url, "name": self._this.address, "ticket": ticket}
         try:
             answer = await self._link.ask(host.address, "Admit", question, timeout_s=ADMISSION_TIMEOUT_S)
         except UnreachableError:
@@ -74,8 +78,7 @@ class LinkedHosts:
             )
         except UnreachableError:
             return None
-        has_room: bool | None = answer.get("has_room")
-        return has_room
+        return answer.get("has_room")
 
     async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHosts`
         """Return no members: each report has the hosts that its daemon names now."""

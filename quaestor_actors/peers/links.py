@@ -11,7 +11,7 @@ import json
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast, overload
 
 import grpc
 
@@ -19,12 +19,25 @@ from quaestor_actors.adapters.connections.cookie_identity import HOST_NAME, Cook
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.adapters.records.store_file import IDENTITY_NAME
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.background import run_in_daemon_thread
 from quaestor_actors.peers.streams import ForeignCookieError, HostStream, StreamMessageWriter, UnreachableError
 from quaestor_actors.util.secret_file import COOKIE_RULES, describe_failure, load_secret
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswer
+    from quaestor_actors.peers.link_protocol import (
+        AdmitAnswer,
+        AdmitQuestion,
+        DefragmentAnswer,
+        DefragmentQuestion,
+        DeliverQuestion,
+        LinkHandlers,
+        QuestionFrame,
+        QuestionName,
+    )
+    from quaestor_actors.util.json_types import JsonObject
 
 SERVICE = "quaestor.Peers"
 METHOD = "Talk"
@@ -59,9 +72,6 @@ CLIENT_OPTIONS = (
     ("grpc.max_reconnect_backoff_ms", 500),
 )
 
-Handler = Callable[[Message], Awaitable[Message]]
-"""A function that answers a question. The field `until` is the asker's deadline, by this host's clock."""
-
 
 class LinkSettings(NamedTuple):
     """The address at which a daemon listens for the daemons of other hosts, and its cookie file."""
@@ -76,7 +86,7 @@ class LinkSettings(NamedTuple):
 class Link:
     """The gRPC server at which other hosts reach this one, and the client streams to those hosts."""
 
-    def __init__(self, settings: LinkSettings, handlers: Mapping[str, Handler]) -> None:
+    def __init__(self, settings: LinkSettings, handlers: LinkHandlers) -> None:
         """Create the link without opening it.
 
         Args:
@@ -151,7 +161,25 @@ class Link:
         self._log.info("other hosts reach this one at %s", join_address(self.settings.host, port))
         return join_address(self.settings.host, port)
 
-    async def ask(self, address: str, name: str, message: Message, *, timeout_s: float) -> Message:
+    @overload
+    async def ask(
+        self, address: str, name: Literal["Deliver"], message: DeliverQuestion, *, timeout_s: float
+    ) -> MemberAnswer: ...
+    @overload
+    async def ask(
+        self, address: str, name: Literal["Hello"], message: EmptyFields, *, timeout_s: float
+    ) -> JsonObject: ...
+    @overload
+    async def ask(
+        self, address: str, name: Literal["Admit"], message: AdmitQuestion, *, timeout_s: float
+    ) -> AdmitAnswer: ...
+    @overload
+    async def ask(
+        self, address: str, name: Literal["Defragment"], message: DefragmentQuestion, *, timeout_s: float
+    ) -> DefragmentAnswer: ...
+    async def ask(
+        self, address: str, name: QuestionName, message: Mapping[str, object], *, timeout_s: float
+    ) -> Mapping[str, object]:
         """Ask the daemon of another host.
 
         Raises:
@@ -187,9 +215,11 @@ class Link:
             for each in (writer.task, *answer_tasks):
                 each.cancel()
 
-    async def _answer_question(self, writer: StreamMessageWriter, question: Message) -> None:
+    async def _answer_question(self, writer: StreamMessageWriter, question: QuestionFrame) -> None:
         try:
-            answer = await self._handlers[question["name"]]({**question["message"], "until": question["until"]})
+            # The name says which fields the parsed question has.
+            handler = cast("Callable[[Mapping[str, object]], Awaitable[JsonObject]]", self._handlers[question["name"]])
+            answer = await handler({**question["message"], "until": question["until"]})
         except Exception as error:  # noqa: BLE001 - it is logged, and the other host gets it
             # The other host may have another version.
             self._log.exception("a request from another host has failed")

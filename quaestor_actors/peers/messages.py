@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core.peers.group import GroupState, StoredMember
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.routing import (
@@ -28,6 +28,10 @@ from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError
 from quaestor_actors.util.backoff import grow_delay
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import AskFields, MemberAnswer, MessageFields, TellFields
+    from quaestor_actors.peers.link_protocol import DeliverQuestion, PeerEnvelope
+
 FIRST_RETRY_DELAY_S = 0.01
 MAX_RETRY_DELAY_S = 0.2
 """The first and the longest delay before a message is sent again."""
@@ -39,8 +43,6 @@ MAX_UNREAD_BYTES = 8_000_000
 """The number of unread bytes above which a member gets no further message."""
 MAX_IN_FLIGHT_BYTES = 64_000_000
 """The limit for all messages in flight from local members. They wait in memory while a receiver hangs."""
-_DELIVERED_FIELDS = ("key", "sender", "body", "bytes", "trace", "is_repeat", "timeout_s", "until")
-"""The fields that the receiver gets."""
 
 _AnswerKey = tuple[int, str]
 
@@ -60,12 +62,12 @@ class MessageRouter:
         self._connections = connections
         self._loop = loop
         self._in_flight_bytes = 0
-        self._pending_answers: dict[_AnswerKey, asyncio.Future[Message]] = {}
+        self._pending_answers: dict[_AnswerKey, asyncio.Future[MemberAnswer]] = {}
         """The answers that local members still owe, by connection number and question key."""
 
     # From members here
 
-    def send_question(self, session: GroupSession, connection: ControlConnection, fields: Message) -> None:
+    def send_question(self, session: GroupSession, connection: ControlConnection, fields: AskFields) -> None:
         """Carry a question to a member, and its answer back."""
         # The member may have left before the task begins.
         self._loop.spawn(
@@ -73,62 +75,70 @@ class MessageRouter:
         )
 
     async def _ask_and_reply(
-        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: Message
+        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: AskFields
     ) -> None:
         # A question older than this connection may have been sent already, by this daemon or the previous one.
         is_repeat = fields["until"] - fields["timeout_s"] < connection.opened_at
-        answer = await self._send_and_count(session, local, {**fields, "is_repeat": is_repeat})
-        if (kind := answer.get("kind")) is None:
-            connection.send({"answered": {**answer, "id": fields["id"]}})
+        answer = await self._send_and_count(
+            session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer.identifier}
+        )
+        if "kind" in answer:
+            connection.send({"failed": {"id": fields["id"], "kind": answer["kind"], "reason": answer["reason"]}})
         else:
-            connection.send({"failed": {"id": fields["id"], "kind": kind, "reason": answer["reason"]}})
+            connection.send({"answered": {**answer, "id": fields["id"]}})
 
-    def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: Message) -> None:
+    def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: TellFields) -> None:
         """Carry a message that needs no answer, to one member or to all others."""
         local = session.state.local_members[connection.number]
         members = session.state.groups.get(local.group, GroupState()).members
         others = [name for name in members if name != local.peer.identifier]
         for to in others if fields["to"] is None else [fields["to"]]:
-            envelope = {**fields, "to": to, "key": None, "is_repeat": False, "timeout_s": ONE_WAY_TIMEOUT_S}
-            self._loop.spawn(
-                self._send_one_way(session, local, {**envelope, "until": read_boot_clock() + ONE_WAY_TIMEOUT_S})
-            )
+            envelope: PeerEnvelope = {
+                **fields,
+                "to": to,
+                "key": None,
+                "is_repeat": False,
+                "timeout_s": ONE_WAY_TIMEOUT_S,
+                "until": read_boot_clock() + ONE_WAY_TIMEOUT_S,
+                "group": local.group,
+                "sender": local.peer.identifier,
+            }
+            self._loop.spawn(self._send_one_way(session, envelope))
 
-    async def _send_one_way(self, session: GroupSession, local: LocalMember, envelope: Message) -> None:
+    async def _send_one_way(self, session: GroupSession, envelope: PeerEnvelope) -> None:
         # Nobody waits for the outcome.
-        await self._send_and_count(session, local, envelope)
+        await self._send_and_count(session, envelope)
 
-    async def _send_and_count(self, session: GroupSession, local: LocalMember, fields: Message) -> Message:
+    async def _send_and_count(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
         """Carry a message, and return its answer, or the kind of failure and the reason."""
-        size = len(fields.get("body") or fields.get("bytes") or "")
+        size = len(envelope.get("body") or envelope.get("bytes") or "")
         if self._in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
             reason = (
                 f"messages with {self._in_flight_bytes:,} bytes are on their way from this host: send fewer at once"
             )
-            answer: Message = {"kind": "input", "reason": reason}
+            answer: MemberAnswer = {"kind": "input", "reason": reason}
         else:
             self._in_flight_bytes += size
-            answer = await self._send_with_retries(
-                session, {**fields, "group": local.group, "sender": local.peer.identifier}
-            )
+            answer = await self._send_with_retries(session, envelope)
             self._in_flight_bytes -= size
-        (self.failed_by_group if "kind" in answer else self.delivered_by_group)[local.group] += 1
+        (self.failed_by_group if "kind" in answer else self.delivered_by_group)[envelope["group"]] += 1
         return answer
 
-    async def _send_with_retries(self, session: GroupSession, envelope: Message) -> Message:
+    async def _send_with_retries(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
         """Send a message repeatedly until it is answered or its deadline has passed."""
         delay_s, why = FIRST_RETRY_DELAY_S, ""
         while read_boot_clock() < envelope["until"]:
             group = session.state.groups.get(envelope["group"], GroupState())
             found = select_receiver(envelope["group"], group, envelope["to"], is_repeat=envelope["is_repeat"])
             if isinstance(found, DeliveryFailure):
-                return found._asdict()
+                return {"kind": found.kind, "reason": found.reason}
             if found is None:
                 why = f": no member leads {envelope['group']}"
             else:
                 answer = await self._send_once(session, found, envelope)
                 # Without a key, the receiver would not know a repeat.
-                if answer.get("kind") not in (RETRIED_FAILURES if envelope["key"] is not None else {RECEIVER_ABSENT}):
+                retried = RETRIED_FAILURES if envelope["key"] is not None else {RECEIVER_ABSENT}
+                if "kind" not in answer or answer["kind"] not in retried:
                     return answer
                 envelope["is_repeat"] |= answer["kind"] == CONNECTION_CUT
                 why = f": {answer['reason']}"
@@ -136,10 +146,10 @@ class MessageRouter:
             delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
         return {"kind": "timeout", "reason": f"there was no answer within {envelope['timeout_s']:g} s{why}"}
 
-    async def _send_once(self, session: GroupSession, member: StoredMember, envelope: Message) -> Message:
+    async def _send_once(self, session: GroupSession, member: StoredMember, unaddressed: PeerEnvelope) -> MemberAnswer:
         """Send a message to its receiver once."""
         peer = member.peer
-        envelope = {**envelope, "receiver": peer.identifier, "process": _identify_process(peer)}
+        envelope: DeliverQuestion = {**unaddressed, "receiver": peer.identifier, "process": _identify_process(peer)}
         if self._list_connection_numbers(envelope) or any(_has_lease(each, member.lease) for each in self._sessions):
             return await self.deliver(envelope)
         if not peer.link_address or session.link is None:
@@ -154,32 +164,31 @@ class MessageRouter:
 
     # To members here
 
-    async def deliver(self, envelope: Message) -> Message:
+    async def deliver(self, envelope: DeliverQuestion) -> MemberAnswer:
         """Give a message to a member here, and return its answer."""
         connection, name = self._find_receiver_connection(envelope), envelope["receiver"]
         if connection is None:
             return {"kind": RECEIVER_ABSENT, "reason": f"{name} is not connected to the peers daemon of its host"}
         if connection.unread_bytes > MAX_UNREAD_BYTES:
             return {"kind": RECEIVER_ABSENT, "reason": f"{name} does not read its messages"}
-        message = {field: envelope[field] for field in _DELIVERED_FIELDS if field in envelope}
         if envelope["key"] is None:
-            connection.send({"message": {**message, "to_leader": False}})
+            connection.send({"message": _build_delivery(envelope, to_leader=False)})
             return {}
         answer_key = connection.number, envelope["key"]
         if (answer := self._pending_answers.get(answer_key)) is None:
             answer = self._pending_answers[answer_key] = asyncio.get_running_loop().create_future()
-            connection.send({"message": {**message, "to_leader": envelope["to"] is None}})
+            connection.send({"message": _build_delivery(envelope, to_leader=envelope["to"] is None)})
             self._schedule_answer_check(answer_key, envelope)
         return await asyncio.shield(answer)
 
-    def _schedule_answer_check(self, answer_key: _AnswerKey, envelope: Message) -> None:
+    def _schedule_answer_check(self, answer_key: _AnswerKey, envelope: DeliverQuestion) -> None:
         left_s = envelope["until"] - read_boot_clock()
         timer = asyncio.get_running_loop().call_later(
             min(left_s, ANSWER_CHECK_INTERVAL_S), self._check_pending_answer, answer_key, envelope
         )
         self._pending_answers[answer_key].add_done_callback(lambda _: timer.cancel())
 
-    def _check_pending_answer(self, answer_key: _AnswerKey, envelope: Message) -> None:
+    def _check_pending_answer(self, answer_key: _AnswerKey, envelope: DeliverQuestion) -> None:
         """Fail a pending answer if its deadline has passed, or if its member hangs and another one leads."""
         name = envelope["receiver"]
         if answer_key not in self._pending_answers:
@@ -203,13 +212,13 @@ class MessageRouter:
                 return is_silent and leader is not None and leader.value != name
         return False
 
-    def _resolve_answer(self, answer_key: _AnswerKey, answer: Message) -> None:
+    def _resolve_answer(self, answer_key: _AnswerKey, answer: MemberAnswer) -> None:
         if (awaited := self._pending_answers.pop(answer_key, None)) is not None:
             awaited.set_result(answer)
 
-    def on_answer(self, connection: ControlConnection, fields: Message) -> None:
+    def on_answer(self, connection: ControlConnection, key: str, answer: MemberAnswer) -> None:
         """Pass the answer of a local member to the task that waits for it."""
-        self._resolve_answer((connection.number, fields.pop("key")), fields)
+        self._resolve_answer((connection.number, key), answer)
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
         """Fail all answers that a closed connection still owes."""
@@ -218,11 +227,11 @@ class MessageRouter:
                 answer_key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"}
             )
 
-    def _find_receiver_connection(self, envelope: Message) -> ControlConnection | None:
+    def _find_receiver_connection(self, envelope: DeliverQuestion) -> ControlConnection | None:
         connections = (self._connections.get(number) for number in self._list_connection_numbers(envelope))
         return next((each for each in connections if each is not None), None)
 
-    def _list_connection_numbers(self, envelope: Message) -> list[int]:
+    def _list_connection_numbers(self, envelope: DeliverQuestion) -> list[int]:
         """Return the numbers of the current and previous connections over which the receiver has joined here."""
         name = envelope["group"], envelope["receiver"]
         return [
@@ -232,6 +241,24 @@ class MessageRouter:
             if session.state.local_members[number].has_joined
             and _identify_process(session.state.local_members[number].peer) == envelope["process"]
         ]
+
+
+def _build_delivery(envelope: PeerEnvelope, *, to_leader: bool) -> MessageFields:
+    """Return the fields that the receiver gets."""
+    message: MessageFields = {
+        "key": envelope["key"],
+        "sender": envelope["sender"],
+        "is_repeat": envelope["is_repeat"],
+        "timeout_s": envelope["timeout_s"],
+        "until": envelope["until"],
+        "to_leader": to_leader,
+    }
+    for name in ("body", "bytes"):
+        if name in envelope:
+            message[name] = envelope[name]
+    if "trace" in envelope:
+        message["trace"] = envelope["trace"]
+    return message
 
 
 def _identify_process(peer: PeerRecord) -> list[str | int]:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.core.peers.join_request import Address, UnusableMessageError
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.host_cluster import MultiHostEtcd
-from quaestor_actors.peers.links import Handler, Link, LinkSettings
+from quaestor_actors.peers.links import Link, LinkSettings
 from quaestor_actors.peers.stores import ChosenStore
+
+if TYPE_CHECKING:
+    from quaestor_actors.peers.link_protocol import DeliverHandler, LinkHandlers
 
 CHECK_INTERVAL_S = 1.0
 
@@ -19,7 +23,7 @@ CHECK_INTERVAL_S = 1.0
 class NeighbourHosts:
     """Opens links, and starts the etcds of hosts, when a member needs them."""
 
-    def __init__(self, sessions: Iterable[GroupSession], deliver: Handler, loop: TaskSpawner) -> None:
+    def __init__(self, sessions: Iterable[GroupSession], deliver: DeliverHandler, loop: TaskSpawner) -> None:
         """Start without any link or etcd.
 
         Args:
@@ -49,7 +53,7 @@ class NeighbourHosts:
         cluster = None if store.this is None else self._ensure_host_cluster(store.this)
         settings = LinkSettings(*address, store.cookie_file)
         if (link := self._links.get(settings)) is None:
-            handlers = {"Deliver": self._deliver}
+            handlers: LinkHandlers = {"Deliver": self._deliver}
             if cluster is not None:
                 handlers |= {
                     "Hello": cluster.handle_hello,

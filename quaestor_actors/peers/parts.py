@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.peers.connection import ControlConnection
@@ -13,6 +13,7 @@ from quaestor_actors.peers.spaces import SpaceMonitor
 from quaestor_actors.peers.stores import ChosenStore
 
 if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import EtcdHostSnapshot
     from quaestor_actors.peers.host_watch import EtcdHostMonitor
     from quaestor_actors.peers.messages import MessageRouter
     from quaestor_actors.peers.neighbours import NeighbourHosts
@@ -83,7 +84,7 @@ class LazyComponents:
             return ""
         return self._neighbours.get_etcd_error(store) or self._host_watch.explain_missing_majority(store)
 
-    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[dict[str, Any]]:
+    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the hosts that keep an etcd together, see `EtcdHostMonitor.describe_hosts`."""
         return [] if self._host_watch is None else self._host_watch.describe_hosts(store, is_serving=is_serving)
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import logging
 import socket
 import time
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
@@ -52,6 +51,7 @@ from quaestor_actors.peers.stores import ChosenStore
 
 if TYPE_CHECKING:
     from quaestor_actors.peers.links import Link
+    from quaestor_actors.util.json_types import JsonObject
 
 _NON_FATAL_MESSAGES = frozenset({"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"})
 """The messages of members whose errors are answered with `failed`. Any other error closes the connection."""
@@ -91,7 +91,7 @@ class RequestDispatcher:
             session.on_connection_lost(connection)
 
     def _dispatch(
-        self, session: GroupSession | None, connection: ControlConnection, name: str, fields: Mapping[str, Any]
+        self, session: GroupSession | None, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
         match name:
             case "hand_over" if session is None:
@@ -112,7 +112,7 @@ class RequestDispatcher:
                 return
 
     def _handle_member_message(
-        self, session: GroupSession, connection: ControlConnection, name: str, fields: Mapping[str, Any]
+        self, session: GroupSession, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
         number = connection.number
         match name:
@@ -139,12 +139,12 @@ class RequestDispatcher:
             case "tell":
                 self._components.messages.send_one_way(session, connection, read_envelope(fields))
             case "answer":
-                self._components.messages.on_answer(connection, read_answer(fields))
+                self._components.messages.on_answer(connection, *read_answer(fields))
             case _:
                 self._handle_data_message(session, connection, name, fields)
 
     def _handle_data_message(
-        self, session: GroupSession, connection: ControlConnection, name: str, fields: Mapping[str, Any]
+        self, session: GroupSession, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
         """Handle a message about the values of a group, or its shared states."""
         match name:
@@ -238,7 +238,7 @@ class RequestDispatcher:
         self._sessions_by_connection[connection.number] = session
         session.apply(JoinRequested(number=connection.number, group=request.group, peer=peer, services=locations))
 
-    def _hand_over(self, connection: ControlConnection, fields: Mapping[str, Any], group: str) -> None:
+    def _hand_over(self, connection: ControlConnection, fields: JsonObject, group: str) -> None:
         to = read_text(fields, "to")
         by = read_text(fields, "by") or f"pid {connection.process.pid if connection.process else 0}"
         request = read_number(fields, "id") if fields.get("id") is not None else 0
@@ -249,7 +249,7 @@ class RequestDispatcher:
         raise UnusableMessageError(f"no member of {group!r} is here")
 
 
-def _apply_peer_changes(peer: PeerRecord, fields: Mapping[str, Any]) -> PeerRecord:
+def _apply_peer_changes(peer: PeerRecord, fields: JsonObject) -> PeerRecord:
     if "metadata" in fields:
         peer = replace(peer, metadata=validate_metadata(fields["metadata"]))
     standby = fields.get("standby", peer.standby)

@@ -4,21 +4,32 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.package_version import get_package_version
+from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.peer import PeerRecord, to_document
+from quaestor_actors.core.peers.space_snapshot import describe_database_space
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.group_session import GroupSession, build_leader_document
 from quaestor_actors.peers.parts import LazyComponents
 from quaestor_actors.util import running_code
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import (
+        DaemonSnapshot,
+        GroupSnapshot,
+        PeerSnapshot,
+        ServiceDocument,
+        StoreSnapshot,
+        TlsSnapshot,
+    )
 
-def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents) -> dict[str, Any]:
+
+def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents) -> DaemonSnapshot:
     """Return all groups in all etcds that the daemon uses."""
     return {
         "version": get_package_version(),
@@ -28,7 +39,7 @@ def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents)
     }
 
 
-def list_services(sessions: Iterable[GroupSession]) -> list[dict[str, Any]]:
+def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
     """Return the services of members that are registered in no etcd that balancers reach."""
     found = [
         _describe_service(service, group, peer)
@@ -55,7 +66,7 @@ def _iter_offered_members(session: GroupSession) -> Iterator[tuple[str, PeerReco
         )
 
 
-def _describe_service(service: Location, group: str, peer: PeerRecord) -> dict[str, Any]:
+def _describe_service(service: Location, group: str, peer: PeerRecord) -> ServiceDocument:
     return {
         "service": service.service_name,
         "host": service.host_name,
@@ -67,7 +78,7 @@ def _describe_service(service: Location, group: str, peer: PeerRecord) -> dict[s
     }
 
 
-def _describe_store(session: GroupSession, components: LazyComponents) -> dict[str, Any]:
+def _describe_store(session: GroupSession, components: LazyComponents) -> StoreSnapshot:
     state, spec, now = session.state, session.store.spec, read_boot_clock()
     return {
         "etcd": session.store.name,
@@ -75,7 +86,7 @@ def _describe_store(session: GroupSession, components: LazyComponents) -> dict[s
         "endpoints": [] if session.store.is_kept else [join_address(*each) for each in spec.endpoints],
         "hosts": components.describe_hosts(session.store, is_serving=not session.etcd_error),
         "tls": _describe_tls(spec),
-        "space": None if (space := components.spaces.get(session.store)) is None else asdict(space),
+        "space": describe_database_space(components.spaces.get(session.store)),
         "user": spec.user,
         "password_file": spec.password_file,
         "offset": state.token_offset,
@@ -92,28 +103,26 @@ def _describe_store(session: GroupSession, components: LazyComponents) -> dict[s
     }
 
 
-def _describe_group(session: GroupSession, name: str, group: GroupState, components: LazyComponents) -> dict[str, Any]:
+def _describe_group(session: GroupSession, name: str, group: GroupState, components: LazyComponents) -> GroupSnapshot:
     leader, term = build_leader_document(group, session.state.token_offset), session.terms.get(name)
-    if leader is not None:
-        leader["since"] = None if term is None else term.since
     messages, failed = components.count_messages(name)
     here = {local.peer.identifier for local in session.state.local_members.values() if local.group == name}
     return {
         "group": name,
-        "leader": leader,
+        "leader": None if leader is None else {**leader, "since": None if term is None else term.since},
         "why": "" if term is None else term.reason,
         "leader_changes": group.leader_changes,
         "messages": messages,
         "messages_failed": failed,
         "state_changes": session.count_state_changes(name),
         "peers": [
-            {**to_document(member.peer), **_describe_role_and_boot(group, member.peer), "is_here": identifier in here}
+            _describe_peer(group, member.peer, is_here=identifier in here)
             for identifier, member in sorted(group.members.items())
         ],
     }
 
 
-def _describe_tls(spec: StoreSpec) -> dict[str, str | None] | None:
+def _describe_tls(spec: StoreSpec) -> TlsSnapshot | None:
     """Return the files with which the daemon connects to an etcd; None: it uses no TLS."""
     if not spec.use_tls:
         return None
@@ -121,13 +130,14 @@ def _describe_tls(spec: StoreSpec) -> dict[str, str | None] | None:
     return {"ca": tls.ca_certificate_file, "cert": tls.client_certificate, "key": tls.client_private_key_file}
 
 
-def _describe_role_and_boot(group: GroupState, peer: PeerRecord) -> dict[str, str]:
-    return {"role": _determine_role(group, peer), "boot": peer.boot}
+def _describe_peer(group: GroupState, peer: PeerRecord, *, is_here: bool) -> PeerSnapshot:
+    return {**to_document(peer), "role": _determine_role(group, peer), "boot": peer.boot, "is_here": is_here}
 
 
-def _determine_role(group: GroupState, peer: PeerRecord) -> str:
+def _determine_role(group: GroupState, peer: PeerRecord) -> PeerRole:
     if not peer.votes:
-        return "member"
+        return PeerRole.MEMBER
     if peer.standby:
-        return "standby"
-    return "leads" if group.leader is not None and group.leader.value == peer.identifier else "follows"
+        return PeerRole.STANDBY
+    leads = group.leader is not None and group.leader.value == peer.identifier
+    return PeerRole.LEADS if leads else PeerRole.FOLLOWS

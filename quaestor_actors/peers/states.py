@@ -9,11 +9,10 @@ from collections import Counter
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S
 from quaestor_actors.core.peers import keys
@@ -38,6 +37,17 @@ from quaestor_actors.peers.followers import StateReader, StateWatches
 from quaestor_actors.peers.stores import ChosenStore
 from quaestor_actors.util.backoff import grow_delay
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import (
+        FailedFields,
+        FailureKind,
+        FollowFields,
+        SetFields,
+        ValueFields,
+        WrittenFields,
+    )
+    from quaestor_actors.util.json_types import Json
+
 WRITE_TIMEOUT_S = 6.0
 """The seconds for which a write is retried. Electing a new leader of etcd takes one or two seconds."""
 
@@ -46,7 +56,7 @@ class _StateSubscription(NamedTuple):
     """A member's request to follow a state."""
 
     group: str
-    fields: Message
+    fields: FollowFields
     lease: int
     """The daemon's lease when the request came. While it is the same, etcd has not been replaced."""
     reader: StateReader
@@ -90,11 +100,11 @@ class SharedStates:
         self._store = store
         self._get_session = get_session
         self._get_last_error = get_last_error
-        self._subscriptions: dict[tuple[int, Any], _StateSubscription] = {}
+        self._subscriptions: dict[tuple[int, Json], _StateSubscription] = {}
         """The subscriptions, by connection number and the member's request id."""
         self._watches = StateWatches(self._etcd, loop, self._get_offset)
         self._slots = WriteSlotPool(prefix="", lease=0)
-        self._pending_writes: dict[tuple[int, Any], tuple[asyncio.Task[Any] | None, WriteSlot | None]] = {}
+        self._pending_writes: dict[tuple[int, Json], tuple[asyncio.Task[object] | None, WriteSlot | None]] = {}
         """The task and the current slot (if any) of each write, by connection number and request id."""
         self.changes_by_group: Counter[str] = Counter()
         """The number of changes that local members have made to shared states, by group."""
@@ -113,7 +123,7 @@ class SharedStates:
 
     # Following
 
-    def follow(self, connection: ControlConnection, group: str, fields: Message) -> None:
+    def follow(self, connection: ControlConnection, group: str, fields: FollowFields) -> None:
         """Send a member the whole state and then each change, or all changes since a revision."""
         self.forget(connection, fields["id"])
         if fields["since"] is not None and fields["since"] < self._get_offset():
@@ -164,7 +174,7 @@ class SharedStates:
         lease = self._get_session().lease
         return 0 if lease is None else lease.number
 
-    def forget(self, connection: ControlConnection, number: Any) -> None:
+    def forget(self, connection: ControlConnection, number: Json) -> None:
         """Cancel a member's subscription, or stop retrying its write."""
         request_key = connection.number, number
         if request_key in self._pending_writes:
@@ -190,13 +200,17 @@ class SharedStates:
 
     # Reading and writing
 
-    async def read(self, group: str, state: str, key: str) -> Message:
+    async def read(self, group: str, state: str, key: str) -> ValueFields:
         """Return the newest value of a key, or its absence."""
         listing = await self._etcd.get(keys.build_state_prefix(group, state) + key)
-        found = {"value": listing.entries[0].value} if listing.entries else {}
-        return {"revision": listing.revision + self._get_offset(), **found}
+        found: ValueFields = {"revision": listing.revision + self._get_offset()}
+        if listing.entries:
+            found["value"] = listing.entries[0].value
+        return found
 
-    def write(self, connection: ControlConnection, local: LocalMember, fields: Message) -> Coroutine[Any, Any, Message]:
+    def write(
+        self, connection: ControlConnection, local: LocalMember, fields: SetFields
+    ) -> Coroutine[None, None, WrittenFields | FailedFields]:
         """Begin to change keys together, exactly once; wait for the revision, or the failure.
 
         Args:
@@ -209,7 +223,9 @@ class SharedStates:
         self._pending_writes[request_key] = None, None
         return self._write_with_retries(request_key, local, fields)
 
-    async def _write_with_retries(self, request_key: tuple[int, Any], local: LocalMember, fields: Message) -> Message:
+    async def _write_with_retries(
+        self, request_key: tuple[int, Json], local: LocalMember, fields: SetFields
+    ) -> WrittenFields | FailedFields:
         deadline = self._read_clock() + WRITE_TIMEOUT_S
         try:
             if reason := await self._check_store_safety(accepts_unsafe=fields["unsafe"]):
@@ -224,8 +240,8 @@ class SharedStates:
             self._pending_writes.pop(request_key, None)
 
     async def _attempt_write(
-        self, request_key: tuple[int, Any], local: LocalMember, fields: Message, deadline: float
-    ) -> Message | None:
+        self, request_key: tuple[int, Json], local: LocalMember, fields: SetFields, deadline: float
+    ) -> WrittenFields | FailedFields | None:
         """Return the outcome of a write; None: nothing was written, and the next try may succeed."""
         session, last_error = self._get_session(), self._get_last_error()
         only_deletes = all(value is None for value in fields["values"].values())
@@ -258,7 +274,7 @@ class SharedStates:
 
     async def _write_with_slot(
         self,
-        request_key: tuple[int, Any],
+        request_key: tuple[int, Json],
         operations: list[Operation],
         conditions: list[Condition],
         lease: int,
@@ -313,8 +329,8 @@ class SharedStates:
         return replace(slot, revision=created.revision)
 
     async def _explain_refusal(
-        self, local: LocalMember, fields: Message, lease: int, deadline: float
-    ) -> Message | None:
+        self, local: LocalMember, fields: SetFields, lease: int, deadline: float
+    ) -> FailedFields | None:
         """Return a failure for the member's condition that does not hold; None: a daemon's condition failed."""
         if (token := fields["token"]) is not None:
             leading = (
@@ -331,7 +347,7 @@ class SharedStates:
     async def _is_restoring(self) -> bool:
         return bool((await self._etcd.get(keys.RESTORING_KEY)).entries)
 
-    async def _await_restore(self, deadline: float) -> Message | None:
+    async def _await_restore(self, deadline: float) -> FailedFields | None:
         """Wait for a restore that blocks a write. Return the failure; None: the restore is over, so try again."""
         while self._read_clock() < deadline - MAX_RETRY_S:
             await asyncio.sleep(FIRST_RETRY_S)
@@ -383,13 +399,13 @@ class SharedStates:
         return asyncio.get_running_loop().time()
 
 
-def _refuse_changes(connection: ControlConnection, fields: Message) -> None:
+def _refuse_changes(connection: ControlConnection, fields: FollowFields) -> None:
     reason = f"the changes since {fields['since']} are not kept any more: they are from before a restore or a loss"
     connection.send({"failed": {"id": fields["id"], **_build_failure("gone", reason)}})
 
 
 def _build_transaction(
-    local: LocalMember, fields: Message, lease: int, offset: int
+    local: LocalMember, fields: SetFields, lease: int, offset: int
 ) -> tuple[list[Operation], list[Condition]]:
     """Return the operations that a member requests, and their conditions."""
     prefix = keys.build_state_prefix(local.group, fields["state"])
@@ -408,7 +424,7 @@ def _build_transaction(
     return operations, conditions
 
 
-def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> Message | None:
+def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> FailedFields | None:
     """Return the failure of a write; None: nothing was written, and the next try may succeed."""
     if is_uncertain:
         return _build_failure("etcd", f"{error}; the value may have been written or not")
@@ -417,5 +433,5 @@ def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> Message | 
     return _build_failure("etcd", f"{error}; nothing was written") if isinstance(error, StoreFullError) else None
 
 
-def _build_failure(kind: str, reason: str) -> Message:
+def _build_failure(kind: FailureKind, reason: str) -> FailedFields:
     return {"kind": kind, "reason": reason}

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.cluster.control_socket import Message
+
+if TYPE_CHECKING:
+    from quaestor_actors.peers.link_protocol import AnswerFrame, GreetingFrame, QuestionFrame, QuestionName
+    from quaestor_actors.util.json_types import JsonObject
 
 MAX_UNSENT_BYTES = 16_000_000
 """The number of unsent bytes above which a host gets no further question."""
@@ -39,7 +42,7 @@ class StreamMessageWriter:
         self._unsent_messages: asyncio.Queue[bytes] = asyncio.Queue()
         self.task = asyncio.create_task(self._write_queued_messages())
 
-    def send(self, message: Message) -> None:
+    def send(self, message: GreetingFrame | QuestionFrame | AnswerFrame) -> None:
         """Send a message as soon as possible."""
         data = json.dumps(message, separators=(",", ":")).encode()
         self.unsent_bytes += len(data)
@@ -71,11 +74,11 @@ class HostStream:
         self._clock_offset_s = 0.0
         """The seconds by which the other host's clock is ahead of this one, or slightly less than that."""
         self._writer: asyncio.Future[StreamMessageWriter] = asyncio.get_running_loop().create_future()
-        self._pending_answers: dict[int, asyncio.Future[Message]] = {}
+        self._pending_answers: dict[int, asyncio.Future[JsonObject]] = {}
         self._last_question_number = 0
         self._task = asyncio.create_task(self._run_stream(method))
 
-    async def ask(self, name: str, message: Message, *, timeout_s: float) -> Message:
+    async def ask(self, name: QuestionName, message: Mapping[str, object], *, timeout_s: float) -> JsonObject:
         """Ask a question and return the answer. The other host gets the deadline, too.
 
         Raises:
@@ -91,7 +94,7 @@ class HostStream:
         self._pending_answers[number] = answer
         writer.send({"number": number, "name": name, "message": message, "until": until + self._clock_offset_s})
         try:
-            found: Message = await answer
+            found: JsonObject = await answer
             return found
         finally:
             del self._pending_answers[number]
@@ -130,7 +133,7 @@ class HostStream:
         self._clock_offset_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
         self._writer.set_result(StreamMessageWriter(stream.write))
         while (data := await stream.read()) is not grpc.aio.EOF:
-            found = json.loads(data)
+            found: AnswerFrame = json.loads(data)
             answer = self._pending_answers.get(found["number"])
             if answer is not None and not answer.done():
                 answer.set_result(found["answer"])

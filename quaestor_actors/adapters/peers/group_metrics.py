@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+from typing import TYPE_CHECKING
 
 from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, SOCKET_NAME, open_short_address
 from quaestor_actors.core.metrics.exposition import render_metrics
 from quaestor_actors.core.metrics.groups import build_group_families
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage
 
 QUERY_TIMEOUT_S = 0.5
 """The seconds that the daemon may take to answer a query; usually it takes a millisecond."""
@@ -39,7 +43,7 @@ class GroupMetricsClient:
             return ""
         try:
             writer.write(b'{"show":{}}\n')
-            answer = json.loads(await reader.readline())
+            answer: DaemonMessage = json.loads(await reader.readline())
         except (OSError, ValueError):
             # The daemon has ended before it could answer.
             return ""

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.cluster.control_socket import connect
 from quaestor_actors.core.location import ClientTls, Location, Registration
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import ServiceDocument
 
 
 class GroupService(NamedTuple):
@@ -59,7 +62,7 @@ class GroupServiceSubscription:
         """Close the connection."""
         self._connection.close()
 
-    def _parse_service(self, entry: Mapping[str, Any]) -> GroupService:
+    def _parse_service(self, entry: ServiceDocument) -> GroupService:
         try:
             location = Location(
                 scope=entry["scope"],

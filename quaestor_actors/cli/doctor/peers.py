@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
 from quaestor_actors.cli.doctor.etcd_risks import describe_space, find_risks
 from quaestor_actors.cli.server_options import parse_address
+from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.etcd.space import describe_built_in_shortage, is_database_full_error
@@ -18,15 +19,15 @@ from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
 from quaestor_actors.operations.views.peers import (
-    ROLE_FOLLOWS,
-    ROLE_LEADS,
-    ROLE_UNKNOWN,
     GroupView,
     has_elections,
     parse_groups,
 )
 from quaestor_actors.operations.views.peers_etcd import StoreView, parse_store
 from quaestor_actors.util.running_code import Installation
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import DaemonSnapshot, StoreSnapshot
 
 
 def check_peers() -> Iterator[Finding]:
@@ -52,7 +53,7 @@ def check_peers() -> Iterator[Finding]:
         yield from _check_store(store)
 
 
-def check_daemon_version(reply: Mapping[str, Any], *, installed: str) -> Iterator[Finding]:
+def check_daemon_version(reply: DaemonSnapshot, *, installed: str) -> Iterator[Finding]:
     """Yield a finding if the daemon's version differs from this command's, or its files were replaced."""
     what = first = ""
     if reply["version"] != installed:
@@ -74,7 +75,7 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
     """Yield a finding for each group that no member can lead, or that has two leaders."""
     for group in groups:
         if has_elections(group) and all(
-            peer.role not in {ROLE_LEADS, ROLE_FOLLOWS, ROLE_UNKNOWN} for peer in group.peers
+            peer.role not in {PeerRole.LEADS, PeerRole.FOLLOWS, PeerRole.UNKNOWN} for peer in group.peers
         ):
             yield Finding(
                 check="peers",
@@ -114,7 +115,7 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
             )
 
 
-def _check_store(store_document: Mapping[str, Any]) -> Iterator[Finding]:
+def _check_store(store_document: StoreSnapshot) -> Iterator[Finding]:
     """Yield the problems of an etcd. If the daemon reports that it does not answer, it is not queried."""
     if store_document["is_own"]:
         yield from check_built_in_etcd(parse_store(store_document))

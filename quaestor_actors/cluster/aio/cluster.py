@@ -174,8 +174,7 @@ class Cluster(BaseCluster):
         Raises:
             StoreUnavailableError: etcd does not answer.
         """
-        found = (await ask(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
-        return None if found is None else str(found)
+        return (await ask(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
 
     def on_message(self, function: Handler) -> Handler:
         """Have a function handle each message of another member, and return it, so that this is also a decorator.

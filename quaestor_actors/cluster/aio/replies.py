@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from quaestor_actors.cluster.inbox import Inbox, MessageEnvelope
+from quaestor_actors.cluster.inbox import Inbox
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.message_content import decode_content
 from quaestor_actors.cluster.peer import Sender
 from quaestor_actors.util.tracing import continue_trace
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import MessageFields
 
 Handler = Callable[[Any, Sender], Any]
 """A function, possibly a coroutine function, that gets a message and its sender, and returns the answer."""
@@ -28,19 +31,19 @@ class HandlerTasks:
         self._inbox = Inbox(membership, self._schedule_handler)
         self._inbox.start_receiving()
 
-    def _schedule_handler(self, envelope: MessageEnvelope) -> None:
+    def _schedule_handler(self, envelope: MessageFields) -> None:
         try:
             self._loop.call_soon_threadsafe(self._spawn_handler, envelope)
         except RuntimeError as error:
             # The loop was closed.
             self._inbox.finish(envelope, error)
 
-    def _spawn_handler(self, envelope: MessageEnvelope) -> None:
+    def _spawn_handler(self, envelope: MessageFields) -> None:
         task = self._loop.create_task(self._handle(envelope))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _handle(self, envelope: MessageEnvelope) -> None:
+    async def _handle(self, envelope: MessageFields) -> None:
         if (sender := self._inbox.accept_for_handling(envelope)) is None:
             return
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from quaestor_actors.cluster.aio.waiting import ask, wait_until
 from quaestor_actors.cluster.draft import Draft
@@ -15,6 +15,9 @@ from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
 from quaestor_actors.cluster.state import BaseState, Result, check_copy, replace_value
 from quaestor_actors.cluster.state_copy import ChangeFeed, ensure_copy
 from quaestor_actors.cluster.state_values import decode_value, encode_values, validate_name, validate_state_key
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import SetFields
 
 
 class State(BaseState):
@@ -27,7 +30,7 @@ class State(BaseState):
             StoreUnavailableError: etcd does not answer, or has no majority.
         """
         found = (await ask(self._membership, "get", {"state": self.name, "key": validate_state_key(key)}))["value"]
-        return decode_value(found["value"], key) if "value" in found else default
+        return default if (text := found.get("value")) is None else decode_value(text, key)
 
     async def write(self, key: str, value: Any) -> None:
         """Write a value, and return when a majority has it on disk, and this process in memory.
@@ -107,7 +110,7 @@ class State(BaseState):
                 self._membership.outbox.forget(log)
             log = None if self._membership.is_over else log.create_next_feed()
 
-    async def _write_and_wait(self, fields: dict[str, Any]) -> None:
+    async def _write_and_wait(self, fields: SetFields) -> None:
         revision = (await ask(self._membership, "set", fields))["written"]["revision"]
         await wait_until(
             self._membership, partial(self._has_seen_change, fields["values"], revision), REQUEST_TIMEOUT_S

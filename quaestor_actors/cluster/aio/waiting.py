@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING
 
-from quaestor_actors.cluster.control_socket import Message
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.request import DaemonRequest
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, RequestFields, RequestName
 
 
 def _make_waker() -> tuple[Callable[[], None], asyncio.Event]:
@@ -49,8 +51,8 @@ async def wait_until(
 
 
 async def ask(
-    membership: GroupMembership, name: str, fields: Mapping[str, Any], timeout_s: float | None = None
-) -> Message:
+    membership: GroupMembership, name: RequestName, fields: RequestFields, timeout_s: float | None = None
+) -> DaemonMessage:
     """Ask the daemon a question, and return the answer; the errors are those of `DaemonRequest.unwrap_answer`."""
     wake, answered = _make_waker()
     request = DaemonRequest(name, fields, id(asyncio.current_task()), wake, timeout_s)

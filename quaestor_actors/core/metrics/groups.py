@@ -5,23 +5,27 @@ Several hosts may show the same group. So only the members of this host have a s
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Literal
 
+from quaestor_actors.cluster.snapshot_states import EtcdHostState, PeerRole
 from quaestor_actors.core.etcd.space import SPACE_METRICS, describe_shortage, parse_space
 from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, MetricSample, MetricType
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import DaemonSnapshot, EtcdHostSnapshot, StoreSnapshot
 
 OWN_ETCD_LABEL = "own"
 """The label of the etcd that the daemon keeps for groups on one machine."""
 
-_COUNTER_DESCRIPTIONS = {
+_COUNTER_DESCRIPTIONS: dict[Literal["messages", "messages_failed", "state_changes"], str] = {
     "messages": "Messages of members of this host to their group that have arrived.",
     "messages_failed": "Messages of members of this host to their group that have not arrived, or got no answer.",
     "state_changes": "Changes of a group's shared states by members of this host.",
 }
 
 
-def build_group_families(snapshot: Mapping[str, Any]) -> Iterator[MetricFamily]:
+def build_group_families(snapshot: DaemonSnapshot) -> Iterator[MetricFamily]:
     """Yield all metrics of the groups that have members here."""
     stores = snapshot["stores"]
     # Members with different leases are in different stores of the daemon, and may be in the same group.
@@ -30,11 +34,11 @@ def build_group_families(snapshot: Mapping[str, Any]) -> Iterator[MetricFamily]:
         "quaestor_peer_leads",
         "Whether a member of this host leads its group: 1 or 0.",
         [
-            ((("group", group["group"]), ("member", peer["identifier"])), peer["role"] == "leads")
+            ((("group", group["group"]), ("member", peer["identifier"])), peer["role"] == PeerRole.LEADS)
             for group in groups
             for peer in group["peers"]
             # In a group without a leader, nothing is wrong when no member leads.
-            if peer["is_here"] and peer["role"] != "member"
+            if peer["is_here"] and peer["role"] != PeerRole.MEMBER
         ],
     )
     yield _build_family(
@@ -71,7 +75,7 @@ def build_group_families(snapshot: Mapping[str, Any]) -> Iterator[MetricFamily]:
         "quaestor_peer_host_answers",
         "Whether another host that keeps an etcd together with this one answers: 1 or 0.",
         [
-            ((("host", host["address"]),), host["state"] != "lost")
+            ((("host", host["address"]),), host["state"] != EtcdHostState.LOST)
             for store in stores
             for host in _list_etcd_hosts(store)
             if not host["is_here"] and host["state"] is not None
@@ -79,7 +83,7 @@ def build_group_families(snapshot: Mapping[str, Any]) -> Iterator[MetricFamily]:
     )
 
 
-def _build_space_families(stores: list[Mapping[str, Any]]) -> Iterator[MetricFamily]:
+def _build_space_families(stores: list[StoreSnapshot]) -> Iterator[MetricFamily]:
     spaces = [(_build_store_labels(store), space) for store in stores if (space := parse_space(store.get("space")))]
     for field, text in SPACE_METRICS.items():
         yield _build_family(
@@ -92,12 +96,12 @@ def _build_space_families(stores: list[Mapping[str, Any]]) -> Iterator[MetricFam
     )
 
 
-def _list_etcd_hosts(store: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+def _list_etcd_hosts(store: StoreSnapshot) -> list[EtcdHostSnapshot]:
     """Return the hosts that keep an etcd together, this one first. A daemon of an earlier version names none."""
     return list(store.get("hosts", ()))
 
 
-def _build_store_labels(store: Mapping[str, Any]) -> Labels:
+def _build_store_labels(store: StoreSnapshot) -> Labels:
     if hosts := _list_etcd_hosts(store):
         return (("etcd", hosts[0]["address"]),)
     return (("etcd", OWN_ETCD_LABEL if store["is_own"] else store["etcd"]),)

@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from enum import StrEnum
+
+from quaestor_actors.cluster.snapshot_states import EtcdHostState
 
 MISSES_UNTIL_LOST = 2
 """The number of missed answers after which a host is lost. On a busy machine, one may come too late."""
-
-
-class EtcdHostState(StrEnum):
-    """The state of a host that runs etcd, as another host sees it."""
-
-    SERVES = "serves"
-    WAITS = "waits"
-    """The host answers, but its etcd does not: there is no majority, or etcd does not run."""
-    LOST = "lost"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

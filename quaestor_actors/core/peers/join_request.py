@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from quaestor_actors.core.location import ClientTls, Location, join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
+
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import Json, JsonObject
 
 MIN_LEASE_S = 2.0
 """The shortest lease in seconds. etcd grants no shorter one with its usual election timeout."""
@@ -29,7 +32,7 @@ MAX_HOSTS = 9
 """The most hosts of one etcd. Each write waits for a majority, so more are slower, and hardly safer."""
 _HIGHEST_PORT = 65535
 _ENDPOINT = re.compile(r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?")
-_TYPE_DESCRIPTIONS = {
+_TYPE_DESCRIPTIONS: dict[type, str] = {
     str: "a text",
     bool: "true or false",
     int: "a whole number",
@@ -37,6 +40,9 @@ _TYPE_DESCRIPTIONS = {
     list: "a list",
     dict: "an object",
 }
+
+_Value = TypeVar("_Value")
+_Default = TypeVar("_Default")
 
 
 class UnusableMessageError(OperationError):
@@ -70,7 +76,7 @@ class JoinRequest:
     host: str = ""
     """The member's address; empty: the address of its machine, as others reach it."""
     port: int = 0
-    metadata: Mapping[str, Any] = field(default_factory=dict)
+    metadata: JsonObject = field(default_factory=dict)
     standby: bool = False
     votes: bool = True
     services: tuple[Location, ...] = ()
@@ -86,11 +92,11 @@ class JoinRequest:
     """The environment tag of a process that a cluster supervises; empty: no cluster does."""
 
 
-def parse_join_request(document: Mapping[str, Any]) -> JoinRequest:
+def parse_join_request(document: JsonObject) -> JoinRequest:
     """Return the request that a message describes.
 
     Raises:
-        UnusableMessageError: a field is missing, unknown values or too large.
+        UnusableMessageError: a field is missing, invalid or too large.
     """
     lease_s = _read_field(document, "lease_s", float, 5.0)
     if not MIN_LEASE_S <= lease_s <= MAX_LEASE_S:
@@ -122,7 +128,7 @@ def parse_join_request(document: Mapping[str, Any]) -> JoinRequest:
     )
 
 
-def validate_metadata(given: object) -> Mapping[str, Any]:
+def validate_metadata(given: object) -> JsonObject:
     """Check the metadata of a message and return it. None counts as empty metadata.
 
     Raises:
@@ -156,10 +162,11 @@ def _exceeds_depth(value: object, levels: int) -> bool:
     )
 
 
-def _parse_services(given: list[Any]) -> tuple[Location, ...]:
+def _parse_services(given: Sequence[Json]) -> tuple[Location, ...]:
     if len(given) > MAX_SERVICES:
         raise UnusableMessageError(f"serves has {len(given)} services, and at most {MAX_SERVICES} are possible")
-    if not all(isinstance(each, dict) for each in given):
+    entries = [each for each in given if isinstance(each, dict)]
+    if len(entries) < len(given):
         raise UnusableMessageError('serves must be a list of objects such as {"service": "Greeter", "port": 5161}')
     return tuple(
         Location(
@@ -169,11 +176,11 @@ def _parse_services(given: list[Any]) -> tuple[Location, ...]:
             port=_read_port_field(each, "port", None),
             use_tls=_read_field(each, "tls", bool, False),  # noqa: FBT003 - a default
         )
-        for each in given
+        for each in entries
     )
 
 
-def _parse_store(given: Mapping[str, Any]) -> StoreSpec:
+def _parse_store(given: JsonObject) -> StoreSpec:
     endpoints = _read_field(given, "endpoints", list, [])
     if not endpoints or not all(isinstance(each, str) for each in endpoints):
         raise UnusableMessageError('etcd.endpoints must be a list such as ["a1:2379"]')
@@ -194,7 +201,7 @@ def _parse_store(given: Mapping[str, Any]) -> StoreSpec:
     )
 
 
-def _parse_hosts(given: Mapping[str, Any]) -> EtcdHostAddresses:
+def _parse_hosts(given: JsonObject) -> EtcdHostAddresses:
     addresses = _read_field(given, "addresses", list, [])
     if not addresses or not all(isinstance(each, str) for each in addresses):
         raise UnusableMessageError('hosts must be a list such as ["10.0.0.7", "10.0.0.8", "10.0.0.9"]')
@@ -227,8 +234,8 @@ def _parse_address(text: str, *, place: str, port: int) -> Address:
     return found["name"] or found["address"], port
 
 
-def _read_name_field(document: Mapping[str, Any], field_: str, *, is_needed: bool = False) -> str:
-    found: str = _read_field(document, field_, str, "")
+def _read_name_field(document: JsonObject, field_: str, *, is_needed: bool = False) -> str:
+    found = _read_field(document, field_, str, "")
     if is_needed and not found:
         raise UnusableMessageError(f"{field_} is missing")
     if len(found.encode(errors="replace")) > MAX_NAME_BYTES:
@@ -238,16 +245,16 @@ def _read_name_field(document: Mapping[str, Any], field_: str, *, is_needed: boo
     return found
 
 
-def _read_port_field(document: Mapping[str, Any], field_: str, default: int | None) -> int:
+def _read_port_field(document: JsonObject, field_: str, default: int | None) -> int:
     found = _read_field(document, field_, int, default)
     if found is None:
         raise UnusableMessageError(f"{field_} is missing")
-    if not isinstance(found, int) or not (0 if default == 0 else 1) <= found <= _HIGHEST_PORT:
+    if not (0 if default == 0 else 1) <= found <= _HIGHEST_PORT:
         raise UnusableMessageError(f"{field_} is {found}; it must be the number of a port")
     return found
 
 
-def _read_field(document: Mapping[str, Any], field_: str, kind: type, default: Any) -> Any:
+def _read_field(document: JsonObject, field_: str, kind: type[_Value], default: _Default) -> _Value | _Default:
     """Return the value of a field, or `default` if the field is missing or null."""
     found = document.get(field_)
     if found is None:
@@ -256,4 +263,4 @@ def _read_field(document: Mapping[str, Any], field_: str, kind: type, default: A
     if isinstance(found, bool) is not (kind is bool) or not isinstance(found, int | float if kind is float else kind):
         description = _TYPE_DESCRIPTIONS[type(found)] if isinstance(found, dict | list) else json.dumps(found)[:80]
         raise UnusableMessageError(f"{field_} is {description}; it must be {_TYPE_DESCRIPTIONS[kind]}")
-    return found
+    return cast("_Value", found)

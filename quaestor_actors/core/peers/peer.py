@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry import location_key
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import PeerDocument
+    from quaestor_actors.util.json_types import Json, JsonObject
+
+_Value = TypeVar("_Value")
 _NO_PROCESS = ProcessId(pid=0, start_ticks=0)
 
 
@@ -22,7 +26,7 @@ class PeerRecord:
     host: str = ""
     """The address at which others reach the member, with `port`; both are for the group's own use."""
     port: int = 0
-    metadata: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    metadata: JsonObject = field(default_factory=dict, hash=False)
     """Any JSON object."""
     standby: bool = False
     """Whether the member is on standby, and so never leads."""
@@ -53,7 +57,7 @@ class PeerRecord:
 def encode_peer(peer: PeerRecord) -> str:
     """Return the value of a member's key."""
     services = [location_key.build_location_key(each) for each in peer.services]
-    own: dict[str, Any] = {
+    own: dict[str, Json] = {
         "votes": peer.votes,
         "boot": peer.boot,
         "start": peer.process.start_ticks,
@@ -61,10 +65,10 @@ def encode_peer(peer: PeerRecord) -> str:
     }
     if peer.link_address:
         own["link"] = peer.link_address
-    return json.dumps(to_document(peer) | own)
+    return json.dumps({**to_document(peer), **own})
 
 
-def to_document(peer: PeerRecord) -> dict[str, Any]:
+def to_document(peer: PeerRecord) -> PeerDocument:
     """Return the fields of a member that other members see."""
     return {
         "identifier": peer.identifier,
@@ -86,7 +90,7 @@ def decode_peer(identifier: str, text: str) -> PeerRecord:
         found = None
     document = found if isinstance(found, dict) else {}
 
-    def read_field(name: str, kind: type | tuple[type, ...], default: Any) -> Any:
+    def read_field(name: str, kind: type[_Value] | tuple[type[_Value], ...], default: _Value) -> _Value:
         given = document.get(name, default)
         return given if isinstance(given, kind) else default
 

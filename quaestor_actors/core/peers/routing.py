@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quaestor_actors.core.peers.group import GroupState, StoredMember
 
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import FailureKind
+
 MAX_LISTED_MEMBERS = 10
 
-RECEIVER_ABSENT = "absent"
+RECEIVER_ABSENT: Final = "absent"
 """The failure kind for a receiver that was not there, and so did not get the message."""
-CONNECTION_CUT = "cut"
+CONNECTION_CUT: Final = "cut"
 """The failure kind for a broken connection or an ended receiver. The message may have been handled."""
-NOT_LEADER = "not_leader"
+NOT_LEADER: Final = "not_leader"
 """The failure kind for a receiver that does not lead, and has not handled the message."""
 RETRIED_FAILURES = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
 """The failure kinds after which a message is sent again, to the same member or to the next leader."""
@@ -21,7 +24,7 @@ RETRIED_FAILURES = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
 class DeliveryFailure(NamedTuple):
     """The reason why a message gets no answer."""
 
-    kind: str
+    kind: FailureKind
     reason: str
 
 

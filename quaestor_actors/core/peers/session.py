@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 from math import inf
-from typing import assert_never
+from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import (
@@ -68,6 +68,9 @@ from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, FollowingFailed, LeaseFailed, StoreChanged
 from quaestor_actors.util.backoff import grow_delay
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import FailureKind
 
 ERROR_CLEAR_DELAY_S = 3.0
 """The seconds without a failed change of the store after which the last error is cleared."""
@@ -301,7 +304,7 @@ def _handle_join_request(state: PeersSession, event: JoinRequested, now: float, 
 def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now: float) -> EventResult:
     group = state.groups.get(event.group) or GroupState()
 
-    def reply(reason: str = "", kind: str = "input", to: str = "") -> EventResult:
+    def reply(reason: str = "", kind: FailureKind | None = "input", to: str = "") -> EventResult:
         answer = HandOverAnswered(number=event.number, request=event.request, to=to, kind=kind, reason=reason)
         return state, [answer], ()
 
@@ -312,7 +315,7 @@ def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now
     if not keys.is_member_candidate(group.leader):
         return reply(f"{group.leader.value} leads {event.group}, and is another program: end its term there")
     if event.to == group.leader.value:
-        return reply(kind="", to=event.to)
+        return reply(kind=None, to=event.to)
     line = sorted(group.candidates.values(), key=lambda each: each.create_revision)[1:]
     # A member that has just handed over is not in the line for a moment.
     able = sorted(name for name, each in group.members.items() if each.peer.may_lead and name != group.leader.value)
@@ -399,7 +402,7 @@ def _answer_hand_overs(state: PeersSession) -> SessionStep:
     return replace(state, hand_overs=tuple(kept)), effects
 
 
-def _build_hand_over_failure(pending: PendingHandOver, kind: str, reason: str) -> HandOverAnswered:
+def _build_hand_over_failure(pending: PendingHandOver, kind: FailureKind, reason: str) -> HandOverAnswered:
     return HandOverAnswered(number=pending.requester, request=pending.request, kind=kind, reason=reason)
 
 

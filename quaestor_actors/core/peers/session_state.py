@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from math import inf
+from typing import TYPE_CHECKING
 
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import GrantedLease, KeyFollower
@@ -14,6 +15,9 @@ from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, StoreChanged, compute_refresh_interval_s
 from quaestor_actors.core.table import PersistentMap
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import FailureKind, RefusalKind
 
 MemberIndexKey = tuple[str, str] | Location
 
@@ -323,7 +327,7 @@ class JoinRefused:
     """A member cannot join."""
 
     number: int
-    kind: str
+    kind: RefusalKind
     """The kind of refusal. `taken`: the identifier is in use. `etcd`: the store refuses the user or the write."""
     reason: str
 
@@ -372,8 +376,8 @@ class HandOverAnswered:
     request: int
     to: str = ""
     """The new leader."""
-    kind: str = ""
-    """The kind of failure; empty: another member leads."""
+    kind: FailureKind | None = None
+    """The kind of failure; None: another member leads."""
     reason: str = ""
 
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import quote
 
 from quaestor_actors.adapters.records import store_file
@@ -22,6 +22,7 @@ from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_da
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.store import EtcdStore
+    from quaestor_actors.cluster.snapshot import StoreSnapshot
 
 T = TypeVar("T")
 
@@ -101,7 +102,8 @@ def list_daemon_etcds() -> dict[str, BackupEtcd]:
         NotRunningError: it does not answer.
         OperationError: it belongs to another user.
     """
-    daemon_status = fetch_daemon_status() or {"stores": ()}
+    if (daemon_status := fetch_daemon_status()) is None:
+        return {}
     # Members with different leases have a store each, in the same etcd.
     return {
         store["etcd"]: BackupEtcd(
@@ -115,21 +117,21 @@ def list_daemon_etcds() -> dict[str, BackupEtcd]:
     }
 
 
-def _build_store_spec(store: Mapping[str, Any]) -> StoreSpec:
+def _build_store_spec(store: StoreSnapshot) -> StoreSpec:
     if store["is_own"]:
         # Only these etcds need the daemon's modules.
         from quaestor_actors.peers import own_etcd, stores
 
         here = [split_address(each["address"]) for each in store["hosts"] if each["is_here"]]
         return stores.build_shared_etcd_spec(here[0]) if here else own_etcd.OWN_ETCD_SPEC
-    tls = store["tls"] or {}
+    files = store["tls"]
     return StoreSpec(
         endpoints=tuple(map(split_address, store["endpoints"])),
-        use_tls=bool(tls),
-        tls=ClientTls(
-            ca_certificate_file=tls.get("ca"),
-            client_certificate=tls.get("cert"),
-            client_private_key_file=tls.get("key"),
+        use_tls=files is not None,
+        tls=ClientTls()
+        if files is None
+        else ClientTls(
+            ca_certificate_file=files["ca"], client_certificate=files["cert"], client_private_key_file=files["key"]
         ),
         user=store.get("user"),
         password_file=store.get("password_file"),

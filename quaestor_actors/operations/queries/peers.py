@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.util.peers_directory import SOCKET_NAME, find_peers_directory
 
 if TYPE_CHECKING:
+    from quaestor_actors.cluster.protocol import DaemonMessage, FailureKind, ServiceMessage
+    from quaestor_actors.cluster.snapshot import DaemonSnapshot
     from quaestor_actors.operations.views.peers import GroupView
 
 ANSWER_TIMEOUT_S = 3.0
@@ -23,12 +24,16 @@ class HandOverTimeoutError(OperationError):
     """The leader has not ended its work in time, and hands over later."""
 
 
+_HAND_OVER_ERRORS: dict[FailureKind, type[OperationError]] = {"timeout": HandOverTimeoutError, "etcd": OperationError}
+"""The error for each kind of failure that is no conflict."""
+
+
 def get_daemon_directory() -> str:
     """Return the directory of this user's peers daemon."""
     return find_peers_directory(os.environ)
 
 
-def fetch_daemon_status() -> Mapping[str, Any] | None:
+def fetch_daemon_status() -> DaemonSnapshot | None:
     """Return the status of the peers daemon; None: no daemon runs, so no service here is in a group.
 
     Raises:
@@ -70,18 +75,14 @@ def hand_over_leadership(group: str, to: str | None) -> str | None:
     """
     answer = _ask_daemon({"hand_over": {"group": group, "to": to, "by": _format_requester()}}, HAND_OVER_TIMEOUT_S)
     if answer is None or "handed" in answer:
-        return None if answer is None else str(answer["handed"]["to"])
+        return None if answer is None else answer["handed"]["to"]
     kind, reason = answer["failed"]["kind"], answer["failed"]["reason"]
-    match kind:
-        case "timeout":
-            raise HandOverTimeoutError(reason)
-        case "etcd":
-            raise OperationError(reason)
-        case _:
-            raise ConflictError(f"{reason} (`quaestor peers` shows the groups here)")
+    if (error := _HAND_OVER_ERRORS.get(kind)) is not None:
+        raise error(reason)
+    raise ConflictError(f"{reason} (`quaestor peers` shows the groups here)")
 
 
-def _ask_daemon(question: dict[str, Any], timeout_s: float) -> dict[str, Any] | None:
+def _ask_daemon(question: ServiceMessage, timeout_s: float) -> DaemonMessage | None:
     place = get_daemon_directory()
     try:
         os.lstat(f"{place}/{SOCKET_NAME}")

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import tzinfo
+from typing import TYPE_CHECKING
 
+from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.operations.views.events import build_event_columns, build_event_document
 from quaestor_actors.operations.views.explain import format_event_lines, format_labelled_facts
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, OutputListing, TextSpan
 from quaestor_actors.operations.views.peers import (
-    ROLE_FOLLOWS,
-    ROLE_LEADS,
-    ROLE_STANDBY,
-    ROLE_UNKNOWN,
     GroupView,
     PeerView,
     build_group_document,
@@ -28,6 +26,9 @@ from quaestor_actors.operations.views.peers import (
 )
 from quaestor_actors.operations.views.peers_etcd import describe_etcd_host, describe_store_error
 from quaestor_actors.operations.views.text import NO_VALUE
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.views.peers_documents import GroupExplanationDocument
 
 MAX_MEMBERS = 10
 """The maximum number of members that a group's screen names."""
@@ -87,7 +88,7 @@ def _format_title(explanation: GroupExplanation) -> tuple[TextSpan, ...]:
     since = "" if peer.since is None else f" for {format_duration(explanation.now - peer.since)}"
     return (
         (f"{explanation.subject}: ", None),
-        (peer.role, Colour.GREEN if peer.role == ROLE_LEADS else None),
+        (peer.role, Colour.GREEN if peer.role == PeerRole.LEADS else None),
         (since, None),
     )
 
@@ -117,7 +118,7 @@ def _list_election_facts(explanation: GroupExplanation) -> list[tuple[str, str]]
 
 
 def _describe_next_leaders(group: GroupView) -> str:
-    followers = sorted(peer.identifier for peer in group.peers if peer.role == ROLE_FOLLOWS)
+    followers = sorted(peer.identifier for peer in group.peers if peer.role == PeerRole.FOLLOWS)
     if len(followers) > MAX_MEMBERS:
         return f"when it ends, one of {len(followers)} others leads"
     return f"when it ends, one of these leads: {', '.join(followers)}" if followers else "no other member may lead"
@@ -131,14 +132,14 @@ def _list_peer_facts(explanation: GroupExplanation, peer: PeerView) -> list[tupl
             *_list_etcd_facts(group, explanation.now),
         ]
     leader = "none" if group.leader is None else group.leader.name
-    whys = {
-        ROLE_LEADS: group.leader_change_reason or ALREADY_LEADER_REASON,
-        ROLE_FOLLOWS: f"the leader is {leader}",
-        ROLE_STANDBY: f"it never leads; the leader is {leader}",
-        ROLE_UNKNOWN: f"it was the leader; {explain_missing_leader(group)}",
+    reasons: dict[str, str] = {
+        PeerRole.LEADS: group.leader_change_reason or ALREADY_LEADER_REASON,
+        PeerRole.FOLLOWS: f"the leader is {leader}",
+        PeerRole.STANDBY: f"it never leads; the leader is {leader}",
+        PeerRole.UNKNOWN: f"it was the leader; {explain_missing_leader(group)}",
     }
     return [
-        ("why", whys.get(peer.role, "the group has no elections")),
+        ("why", reasons.get(peer.role, "the group has no elections")),
         (
             "process",
             f"pid {peer.pid} on {peer.machine}, joined {format_duration(explanation.now - peer.joined_at)} ago",
@@ -162,7 +163,7 @@ def _list_etcd_facts(group: GroupView, now: float) -> list[tuple[str, str]]:
     return [("etcd", f"{store.name} {status}"), *hosts]
 
 
-def _build_document(explanation: GroupExplanation) -> dict[str, object]:
+def _build_document(explanation: GroupExplanation) -> GroupExplanationDocument:
     """Return a group in the shape of the document of a member."""
     return {
         "schemaVersion": SCHEMA_VERSION,

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING
 
+from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.location import join_address
@@ -26,11 +27,12 @@ from quaestor_actors.operations.views.peers_etcd import (
 )
 from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
 
-ROLE_LEADS = "leads"
-ROLE_FOLLOWS = "follows"
-ROLE_STANDBY = "standby"
-ROLE_UNKNOWN = "unknown"
-"""The role of the last known leader while etcd does not answer."""
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import DaemonSnapshot, GroupSnapshot, LeaderSnapshot, PeerSnapshot
+    from quaestor_actors.operations.views.peers_documents import GroupDocument, GroupMemberDocument, PeersDocument
+    from quaestor_actors.util.json_types import JsonObject
+
+ROLE_FOLLOWS = PeerRole.FOLLOWS
 
 MAX_GROUP_LINES = 5
 """The maximum number of groups for which `quaestor status` prints a line."""
@@ -42,7 +44,7 @@ class PeerView:
 
     identifier: str
     role: str
-    """`leads`, `follows`, `standby`, `unknown`, or `member` in a group without elections."""
+    """The value of a `PeerRole`. A later daemon may name others."""
     since: float | None
     """The start of the role, in epoch seconds: of its term for a leader, else the time when it joined."""
     joined_at: float | None
@@ -51,7 +53,7 @@ class PeerView:
     pid: int | None = None
     host: str = ""
     port: int = 0
-    metadata: Mapping[str, Any]
+    metadata: JsonObject
     standby: bool = False
     is_local: bool = False
     """Whether the member joined through the peers daemon that answers."""
@@ -82,13 +84,13 @@ class GroupView:
     """The members, sorted by identifier and followed by the leader if that is no member."""
 
 
-def parse_groups(reply: Mapping[str, Any]) -> tuple[GroupView, ...]:
+def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
     """Return the groups in an answer of the peers daemon, by name.
 
     The daemon shows a group several times if its members here have chosen different times for their leases, or name the
     endpoints of one etcd differently. These views differ in which of the members are here.
     """
-    found: dict[tuple[Any, ...], GroupView] = {}
+    found: dict[tuple[object, ...], GroupView] = {}
     for store in reply["stores"]:
         view = parse_store(store)
         for document in store["groups"]:
@@ -101,18 +103,24 @@ def parse_groups(reply: Mapping[str, Any]) -> tuple[GroupView, ...]:
     return tuple(sorted(found.values(), key=lambda one: (one.group, one.store.name)))
 
 
-def _parse_group(document: Mapping[str, Any], store: StoreView) -> GroupView:
+def _parse_group(document: GroupSnapshot, store: StoreView) -> GroupView:
     leader = document["leader"] if store.is_current else None
     peers = [_parse_peer(each, leader) for each in document["peers"]]
     if not store.is_current:
-        peers = [replace(each, role=ROLE_UNKNOWN, since=None) if each.role == ROLE_LEADS else each for each in peers]
+        peers = [
+            replace(each, role=PeerRole.UNKNOWN, since=None) if each.role == PeerRole.LEADS else each for each in peers
+        ]
     leading = None
     if leader is not None:
         leading = next((each for each in peers if each.identifier == leader["identifier"]), None)
         if leading is None:
             # Another program takes part in the election.
             leading = PeerView(
-                identifier=leader["identifier"], role=ROLE_LEADS, since=leader.get("since"), joined_at=None, metadata={}
+                identifier=leader["identifier"],
+                role=PeerRole.LEADS,
+                since=leader.get("since"),
+                joined_at=None,
+                metadata={},
             )
             peers.append(leading)
     return GroupView(
@@ -126,7 +134,7 @@ def _parse_group(document: Mapping[str, Any], store: StoreView) -> GroupView:
     )
 
 
-def _parse_peer(document: Mapping[str, Any], leader: Mapping[str, Any] | None) -> PeerView:
+def _parse_peer(document: PeerSnapshot, leader: LeaderSnapshot | None) -> PeerView:
     leads = leader is not None and leader["identifier"] == document["identifier"]
     return PeerView(
         identifier=document["identifier"],
@@ -153,7 +161,7 @@ def _merge_group_views(one: GroupView, other: GroupView) -> GroupView:
 
 # The table
 
-_ROLE_COLOURS = {ROLE_LEADS: Colour.GREEN, ROLE_UNKNOWN: Colour.YELLOW}
+_ROLE_COLOURS: dict[str, Colour] = {PeerRole.LEADS: Colour.GREEN, PeerRole.UNKNOWN: Colour.YELLOW}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,14 +184,15 @@ def build_peers_listing(
         remarks: added to the list's own remarks.
     """
     rows = [PeerRow(group=group, peer=peer) for group in groups for peer in sort_peers(group)]
+    document: PeersDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "groups": [build_group_document(group, now) for group in groups],
+        "etcds": [build_store_document(each) for each in stores],
+    }
     return OutputListing(
         columns=_build_columns(now),
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "groups": [build_group_document(group, now) for group in groups],
-            "etcds": [build_store_document(each) for each in stores],
-        },
+        document=document,
         header_lines=format_store_problems(stores, now),
         remarks=(
             *(
@@ -198,20 +207,22 @@ def build_peers_listing(
 
 def sort_peers(group: GroupView) -> list[PeerView]:
     """Return the members of a group: the leader first, and standby members last."""
-    places = {ROLE_LEADS: 0, ROLE_UNKNOWN: 0, ROLE_STANDBY: 2}
+    places: dict[str, int] = {PeerRole.LEADS: 0, PeerRole.UNKNOWN: 0, PeerRole.STANDBY: 2}
     return sorted(group.peers, key=lambda one: (places.get(one.role, 1), one.identifier))
 
 
 def has_elections(group: GroupView) -> bool:
     """Return whether the group elects a leader."""
-    return any(peer.role in {ROLE_LEADS, ROLE_FOLLOWS, ROLE_STANDBY, ROLE_UNKNOWN} for peer in group.peers)
+    return any(
+        peer.role in {PeerRole.LEADS, PeerRole.FOLLOWS, PeerRole.STANDBY, PeerRole.UNKNOWN} for peer in group.peers
+    )
 
 
 def explain_missing_leader(group: GroupView) -> str:
     """Return why no member leads a group with elections."""
     if group.store.last_error:
         return "etcd is full" if is_database_full_error(group.store.last_error) else "etcd does not answer"
-    if all(peer.role != ROLE_FOLLOWS for peer in group.peers):
+    if all(peer.role != PeerRole.FOLLOWS for peer in group.peers):
         return "all its members are on standby"
     return "an election is under way"
 
@@ -244,7 +255,7 @@ def format_peer_address(peer: PeerView) -> str:
     return join_address(peer.host, peer.port) if peer.port else peer.host or NO_VALUE
 
 
-def format_metadata(metadata: Mapping[str, Any]) -> str:
+def format_metadata(metadata: JsonObject) -> str:
     """Return metadata for people: `http=10.0.0.7:8080 zone={"a":1}`."""
     texts = {
         key: value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
@@ -270,7 +281,7 @@ def format_group_lines(groups: Sequence[GroupView], stores: Sequence[StoreView],
 def summarise_group(group: GroupView, now: float) -> str:
     """Return the state of a group: `server_a@a1 leads since 3m12s, 3 members, 1 standby`."""
     members = [peer for peer in group.peers if peer.joined_at is not None]
-    standby = sum(peer.role == ROLE_STANDBY for peer in members)
+    standby = sum(peer.role == PeerRole.STANDBY for peer in members)
     parts = [f"{len(members)} member{'' if len(members) == 1 else 's'}", *([f"{standby} standby"] if standby else [])]
     if has_elections(group):
         parts.insert(0, _describe_leader(group, now))
@@ -284,10 +295,10 @@ def _describe_leader(group: GroupView, now: float) -> str:
     return f"{group.leader.name} leads{since}"
 
 
-# Everything as plain data. Within a schema version fields are only added.
+# Documents for JSON
 
 
-def build_group_document(group: GroupView, now: float) -> dict[str, Any]:
+def build_group_document(group: GroupView, now: float) -> GroupDocument:
     """Return a group as plain data."""
     leader = group.leader
     return {
@@ -304,7 +315,7 @@ def build_group_document(group: GroupView, now: float) -> dict[str, Any]:
     }
 
 
-def build_peer_document(peer: PeerView, now: float) -> dict[str, Any]:
+def build_peer_document(peer: PeerView, now: float) -> GroupMemberDocument:
     """Return a member as plain data."""
     return {
         "member": peer.identifier,

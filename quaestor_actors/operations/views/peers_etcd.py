@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
-from typing import Any
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
+from quaestor_actors.cluster.snapshot_states import EtcdHostState
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.etcd.space import (
@@ -14,8 +15,12 @@ from quaestor_actors.core.etcd.space import (
     is_database_full_error,
     parse_space,
 )
-from quaestor_actors.core.peers.host_watch import EtcdHostState
+from quaestor_actors.core.peers.space_snapshot import describe_database_space
 from quaestor_actors.operations.views.text import format_timestamp
+
+if TYPE_CHECKING:
+    from quaestor_actors.cluster.snapshot import DaemonSnapshot, StoreSnapshot
+    from quaestor_actors.operations.views.peers_documents import GroupEtcdDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,12 +64,12 @@ class StoreView:
         return tuple(each for each in self.hosts if each.state == EtcdHostState.LOST)
 
 
-def parse_stores(reply: Mapping[str, Any]) -> tuple[StoreView, ...]:
+def parse_stores(reply: DaemonSnapshot) -> tuple[StoreView, ...]:
     """Return the etcds in an answer of the peers daemon."""
     return tuple(map(parse_store, reply["stores"]))
 
 
-def parse_store(document: Mapping[str, Any]) -> StoreView:
+def parse_store(document: StoreSnapshot) -> StoreView:
     """Return an etcd from the answer of the peers daemon, which may be of an earlier version."""
     return StoreView(
         name=document["etcd"],
@@ -138,7 +143,7 @@ def describe_etcd_host(host: EtcdHostView, now: float) -> str:
     return f"{host.address} {text}"
 
 
-def build_store_document(store: StoreView) -> dict[str, Any]:
+def build_store_document(store: StoreView) -> GroupEtcdDocument:
     """Return an etcd as plain data."""
     return {
         "etcd": store.name,
@@ -155,5 +160,5 @@ def build_store_document(store: StoreView) -> dict[str, Any]:
             for each in store.hosts
         ],
         "waiting": [{"member": name, "pid": pid} for name, pid in store.waiting_members],
-        "space": None if store.space is None else asdict(store.space),
+        "space": describe_database_space(store.space),
     }

@@ -13,7 +13,8 @@ import pytest
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.cluster import Cluster, control_socket
-from quaestor_actors.cluster.control_socket import DaemonConnection, Message, encode_line
+from quaestor_actors.cluster.control_socket import DaemonConnection, encode_line
+from quaestor_actors.cluster.protocol import DaemonMessage
 from quaestor_actors.cluster.terms import read_boot_clock
 
 LEASE_S = 60.0
@@ -65,7 +66,7 @@ class ScriptedDaemon:
         """Send a message over the last connection."""
         self._connections[-1].send(message)
 
-    def send_together(self, *messages: Message) -> None:
+    def send_together(self, *messages: DaemonMessage) -> None:
         """Send messages in such a way that the member reads them at once."""
         self._connections[-1].send_line(b"".join(map(encode_line, messages)))
 

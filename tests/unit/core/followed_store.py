@@ -240,7 +240,7 @@ class Member:
         self.send(json.loads(line))
 
     def send(self, message: dict[str, Any]) -> None:
-        self.copy.receive(*message.popitem())
+        self.copy.receive(message)
 
 
 class SharedState(Subject):

@@ -48,10 +48,10 @@ class Member:
         await self._room.wait()
 
     def send_line(self, line: bytes) -> None:
-        self.feed.receive("state", json.loads(line)["state"])
+        self.feed.receive(json.loads(line))
 
     def send(self, message: dict[str, Any]) -> None:
-        self.feed.receive(*message.popitem())
+        self.feed.receive(message)
 
     def hang(self) -> None:
         self._room.clear()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from quaestor_actors.cluster.snapshot_states import EtcdHostState
 from quaestor_actors.core.etcd.majority import describe_missing_majority
-from quaestor_actors.core.peers.host_watch import EtcdHostState, WatchedHost, record_host_check
+from quaestor_actors.core.peers.host_watch import WatchedHost, record_host_check
 
 SERVES, LOST, WAITS = EtcdHostState.SERVES, EtcdHostState.LOST, EtcdHostState.WAITS
 
