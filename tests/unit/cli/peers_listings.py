@@ -62,7 +62,7 @@ SHOP = group(
     peer("Worker/2@a2", "leads", machine="a2", port=8080, metadata={"http": "\x1b[2J"}, is_here=False),
     peer("spare", "standby", pid=4123),
     leader="Worker/2@a2",
-    leader_change_reason="server_a: its process has ended (pid 4121)",
+    why="server_a: its process has ended (pid 4121)",
 )
 
 TROUBLED = shown(
@@ -73,7 +73,7 @@ TROUBLED = shown(
         group("jobs", peer("j1", "follows"), leader="etcdctl"),
         etcd="the peers daemon's own",
         lease_left_s=None,
-        last_error="no connection: Connection refused",
+        trouble="no connection: Connection refused",
     ),
 )
 """Groups of every kind, and an etcd that does not answer."""
@@ -93,9 +93,9 @@ ON_HOSTS = shown(
     store(
         etcd="the peers daemon's own at 10.0.0.1:7171",
         lease_left_s=None,
-        last_error="the first start needs all hosts at once, and 10.0.0.4:7171 does not answer",
+        trouble="the first start needs all hosts at once, and 10.0.0.4:7171 does not answer",
         hosts=[host(1, "waits"), host(4, None)],
-        waiting_members=[{"group": "jobs", "identifier": "j1", "pid": 4124}],
+        waiting=[{"group": "jobs", "identifier": "j1", "pid": 4124}],
     ),
 )
 """Etcds that hosts keep together: one has lost a host, and the other one has yet to start."""

@@ -157,7 +157,7 @@ class Machine(Subject):
         raise NotImplementedError
 
     def trouble(self) -> str:
-        return "" if self.state.follower.trouble is None else str(self.state.follower.trouble.reason)
+        return "" if self.state.follower.outage is None else str(self.state.follower.outage.reason)
 
     async def _run(self) -> None:
         store: Any = self.store

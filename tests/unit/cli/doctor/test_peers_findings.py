@@ -26,9 +26,9 @@ def groups(*stores: dict[str, Any]) -> tuple[GroupView, ...]:
 def test__sound_groups__have_no_findings() -> None:
     found = groups(
         store(
-            group("shop", peer("a", "leads", boot_id="1"), peer("b", "follows", boot_id="1"), leader="a"),
-            group("cache", peer("c", "member", boot_id="1")),
-            group("starting", peer("d", "follows", boot_id="1")),
+            group("shop", peer("a", "leads", boot="1"), peer("b", "follows", boot="1"), leader="a"),
+            group("cache", peer("c", "member", boot="1")),
+            group("starting", peer("d", "follows", boot="1")),
         )
     )
     assert [*check_groups(found), *check_machine_names(found)] == []
@@ -41,7 +41,7 @@ def test__group_on_standby__has_no_member_that_may_lead() -> None:
 
 
 def test__full_etcd__is_not_called_silent() -> None:
-    full = parse_store(store(last_error=f"a:1 {DATABASE_FULL_MESSAGE}"))
+    full = parse_store(store(trouble=f"a:1 {DATABASE_FULL_MESSAGE}"))
     assert "is full, and no member can join" in format_store_problems([full], NOW)[0]
     assert next(check_built_in_etcd(full)).what.startswith("etcd is full, so no member can join")
 
@@ -94,7 +94,7 @@ def test__sound_etcd_of_the_daemon__has_no_findings() -> None:
 
 
 def test__two_machines_of_one_name__are_found() -> None:
-    found = groups(store(group("shop", peer("a", "leads", boot_id="1"), peer("b", "follows", boot_id="2"), leader="a")))
+    found = groups(store(group("shop", peer("a", "leads", boot="1"), peer("b", "follows", boot="2"), leader="a")))
     (finding,) = check_machine_names(found)
     assert finding.what == "2 machines are called a1: those of shop/a and shop/b"
 
@@ -120,7 +120,7 @@ def test__etcd_that_does_not_answer__leaders_are_known_until_the_end_of_the_leas
     left_s: float | None, role: str
 ) -> None:
     found = groups(
-        store(group("shop", peer("a", "leads"), leader="a"), last_error="no answer within 1 s", lease_left_s=left_s)
+        store(group("shop", peer("a", "leads"), leader="a"), trouble="no answer within 1 s", lease_left_s=left_s)
     )
     assert [row.peer.role for row in build_peers_listing(found, (), now=NOW).rows] == [role]
 

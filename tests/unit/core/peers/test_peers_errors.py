@@ -138,7 +138,7 @@ def test__full_etcd_keeps_an_ended_member__its_successor_waits_and_joins_later()
         daemon.now += 0.5
         daemon.refused = daemon.refused if step < 20 else ()
         daemon.on(ClockAdvanced())
-    assert (daemon.told["Refused"], daemon.told["Joined"]) == (0, 2)
+    assert (daemon.told["JoinRefused"], daemon.told["JoinAccepted"]) == (0, 2)
 
 
 def failure_of(request: Request, *, refused: bool) -> ChangeFailed | FollowingFailed | LeaseFailed:
