@@ -109,7 +109,7 @@ def test__job__starts_at_its_times_alone_and_keeps_each_result(start):
     ]
     shown = tree.shown(JOB)
     assert (shown.failed_at, shown.restarts, shown.job.totals) == (None, 0, (("failed", 1), ("succeeded", 1)))
-    events = [each for each in events_in(tree.folder / "logs" / "Backup.events") if each.subject == JOB]
+    events = [each for each in events_in(tree.directory / "logs" / "Backup.events") if each.subject == JOB]
     assert [(each.after, each.run, each.exit_code, each.failed) for each in events] == [
         ("running", 1, None, None),
         ("failed", 1, 3, True),
@@ -332,7 +332,7 @@ def test__job_that_waits_for_another_agent__follows_the_rule_for_missed_runs(sta
 def test__damaged_record__is_reported_and_the_job_goes_on(start, caplog):
     tree = start(job())
     tree.stop()
-    (tree.folder / "logs" / "Backup.runs").write_text('{"version": 1')
+    (tree.directory / "logs" / "Backup.runs").write_text('{"version": 1')
     tree.launch()
     work(tree, 150)
     assert outcomes(tree) == ["succeeded"]
@@ -341,11 +341,11 @@ def test__damaged_record__is_reported_and_the_job_goes_on(start, caplog):
 
 def hang_logs(patch, tree):
     def call(subject, function, *arguments):
-        if subject == tree.folder / "logs" / "Backup.runs":
+        if subject == tree.directory / "logs" / "Backup.runs":
             raise bounded.UnresponsiveError(subject)
         return function(*arguments)
 
-    patch.setattr(job_file, "bounded", SimpleNamespace(read=call, write=call))
+    patch.setattr(job_file, "bounded", SimpleNamespace(read_with_timeout=call, write_with_timeout=call))
 
 
 def test__record_that_cannot_be_written__reaches_the_next_supervisor_and_then_its_file(start, monkeypatch):
@@ -358,7 +358,7 @@ def test__record_that_cannot_be_written__reaches_the_next_supervisor_and_then_it
         tree.pass_time(3)
         assert outcomes(tree) == ["failed"]
     tree.pass_time(3)
-    assert parse_job_record((tree.folder / "logs" / "Backup.runs").read_text()).runs == runs(tree)
+    assert parse_job_record((tree.directory / "logs" / "Backup.runs").read_text()).runs == runs(tree)
 
 
 def test__record_that_cannot_be_read__ends_no_incident_and_is_awaited_no_longer_than_needed(start, monkeypatch):
@@ -395,7 +395,7 @@ def test__floating_job__keeps_its_record_in_the_store_until_it_is_removed(start)
     tree = start(job(OFTEN, of_agent=FLOATS), other, **ON_HOSTS)
     work(tree, 12, step_s=6)
     assert [(run.outcome, run.host) for run in stored(tree).runs] == [("succeeded", "a1")]
-    assert not (tree.folder / "logs" / "Backup.runs").exists()
+    assert not (tree.directory / "logs" / "Backup.runs").exists()
     tree.reload(replace(tree.spec, agents=(other,)))
     tree.pass_time(5)
     assert stored(tree) is None
@@ -423,7 +423,7 @@ def test__floating_job__starts_no_run_that_the_store_does_not_have(start):
     assert (tree.spawned, stored(tree).runs) == ([], ())
     tree.processes.send(tree.process_of_actor("coordinator"), signal.SIGCONT)
     tree.pass_time(1)
-    assert (len(tree.spawned), stored(tree).running.number) == (1, 1)
+    assert (len(tree.spawned), stored(tree).current_run.number) == (1, 1)
 
 
 def test__floating_job__starts_no_run_while_the_store_has_only_the_previous_one(start):
@@ -432,10 +432,10 @@ def test__floating_job__starts_no_run_while_the_store_has_only_the_previous_one(
     tree.hang(tree.process_of_actor("coordinator"))
     finish(tree)
     tree.pass_time(3)
-    assert (len(tree.spawned), stored(tree).running.number) == (1, 1)
+    assert (len(tree.spawned), stored(tree).current_run.number) == (1, 1)
     tree.processes.send(tree.process_of_actor("coordinator"), signal.SIGCONT)
     tree.pass_time(1)
-    assert (len(tree.spawned), stored(tree).running.number) == (2, 2)
+    assert (len(tree.spawned), stored(tree).current_run.number) == (2, 2)
 
 
 def test__lost_lease__kills_the_run_and_does_not_repeat_it(start):

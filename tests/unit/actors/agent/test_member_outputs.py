@@ -23,12 +23,12 @@ NAME = "Worker/1"
 
 @pytest.fixture
 def outputs(tmp_path: Path) -> MemberOutputs:
-    outside = SimpleNamespace(clock=time.monotonic, wall_clock=time.time)
+    env = SimpleNamespace(clock=time.monotonic, wall_clock=time.time)
     owner: Any = SimpleNamespace(
         log=logging.getLogger("test"),
         identity=SimpleNamespace(name="W"),
-        env=outside,
-        shared_connection=lambda _: SimpleNamespace(follow_folder=lambda *_: None),
+        env=env,
+        get_shared_part=lambda _: SimpleNamespace(follow_directory=lambda *_: None),
         wake_at=lambda *_: None,
     )
     return MemberOutputs(owner, tmp_path, ring=EventRing(owner, tmp_path / "Worker.events"))

@@ -72,16 +72,20 @@ def test__other_end__such_as_a_kill_by_a_full_machine__is_not_blamed_on_the_limi
         ({**OF_USER, "is_delegated": False}, "a.service", "`systemctl --user restart a.service`"),
         ({"is_delegated": False, "is_main_process": False}, "shop.service", "`systemd-run --scope -p Delegate=yes"),
         (
-            {**OF_USER, "is_main_process": False, "strangers": ("sh, pid 7",)},
+            {**OF_USER, "is_main_process": False, "foreign_processes": ("sh, pid 7",)},
             "(sh, pid 7)",
             "`systemd-run --user --scope",
         ),
         ({"is_read_only": True}, "may not write", "no `ProtectControlGroups`"),
-        ({"offered": frozenset({"memory"})}, "the cpu controller", "`Delegate=cpu memory`"),
-        ({**OF_USER, "offered": frozenset({"memory"})}, "the cpu controller", "systemctl edit user@1000.service"),
+        ({"available_controllers": frozenset({"memory"})}, "the cpu controller", "`Delegate=cpu memory`"),
+        (
+            {**OF_USER, "available_controllers": frozenset({"memory"})},
+            "the cpu controller",
+            "systemctl edit user@1000.service",
+        ),
         ({**PLAIN, "is_read_only": True}, "read-only", "writable"),
         ({**PLAIN, "uid": 7, "is_writable": False}, "user 7", "chown 7 '/cg/my shop' '/cg/my shop'/cgroup.procs"),
-        ({**PLAIN, "offered": frozenset()}, "has not got", "echo +cpu > /cg/cgroup.subtree_control"),
+        ({**PLAIN, "available_controllers": frozenset()}, "has not got", "echo +cpu > /cg/cgroup.subtree_control"),
     ],
 )
 def test__missing_right__is_named_with_what_to_grant(facts: dict[str, Any], cause: str, grant: str) -> None:
