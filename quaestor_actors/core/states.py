@@ -99,6 +99,49 @@ class DisplayState(StrEnum):
     """The member's host or supervisor does not answer."""
     NOT_THERE = "not there"
     """The member is not in its host's view: not yet, or no longer."""
+    GONE = "gone"
+    """The member has been removed."""
+    EJECTED = "ejected"
+    """The member serves, but gets few calls because it fails too many."""
+    DONE = "done"
+    """The member is stopped because it has completed its work."""
+
+
+class JobDisplayState(StrEnum):
+    """The states that commands show for a job, which neither serves nor is stopped between its runs."""
+
+    RUNNING = "running"
+    IDLE = "idle"
+    PAUSED = "paused"
+
+
+class LocationEventState(StrEnum):
+    """The state of a service's location, in its events."""
+
+    OFFERED = "offered"
+    WITHHELD = "withheld"
+    EJECTED = "ejected"
+    RESTORED = "restored"
+    """The location is no longer ejected."""
+    REJECTED = "rejected"
+    """An xDS client rejects the service's resources."""
+
+
+class GroupEventState(StrEnum):
+    """The states in a group's events, other than the names of its leaders."""
+
+    JOINED = "joined"
+    GONE = "gone"
+    NO_LEADER = "no leader"
+
+
+class HealthCheckStatus(StrEnum):
+    """The result of `quaestor health`: a status of grpc.health.v1, or no answer."""
+
+    SERVING = "SERVING"
+    NOT_SERVING = "NOT_SERVING"
+    UNKNOWN = "UNKNOWN"
+    UNREACHABLE = "unreachable"
 
 
 class ClusterPhase(StrEnum):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from datetime import datetime, time, timedelta
-from typing import Any
 
 _SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604_800}
 _AMOUNT = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
@@ -90,7 +89,7 @@ def _parse_date(text: str, now: datetime) -> datetime:
     return datetime.fromisoformat(text)
 
 
-def parse_time_argument(value: Any) -> ParsedTime:
+def parse_time_argument(value: object) -> ParsedTime:
     """Parse a time that the user has typed, by this machine's clock.
 
     Raises:

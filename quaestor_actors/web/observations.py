@@ -17,9 +17,7 @@ from quaestor_actors.actors.messages.observer import (
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
-from quaestor_actors.core.states import (
-    HostPresence,
-)
+from quaestor_actors.core.states import HostPresence
 from quaestor_actors.errors import ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
 from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts
@@ -47,7 +45,8 @@ class HostFollower:
         self._target_host = THIS_HOST if is_own else name
         self._request = ObservationRequest(request_id="")
         self._is_polled = False
-        awaited = HostView(name=name, address="", state="here" if is_own else "awaited", since=time.time(), reason="")
+        presence = HostPresence.HERE if is_own else HostPresence.AWAITED
+        awaited = HostView(name=name, address="", state=presence.value, since=time.time(), reason="")
         self._host_state = HostObservation(view=awaited)
 
     def wait_for_update(self) -> HostObservation:

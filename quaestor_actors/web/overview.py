@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from enum import StrEnum
+from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import (
@@ -48,12 +49,32 @@ from quaestor_actors.operations.views.text import (
     format_timestamp,
 )
 
-Document = Mapping[str, Any]
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import ErrorRateFields
+    from quaestor_actors.web.documents import (
+        OverviewChangeEntry,
+        OverviewDifference,
+        OverviewGroupEntry,
+        OverviewHostEntry,
+        OverviewLocationEntry,
+        OverviewMemberEntry,
+        OverviewParts,
+        OverviewProblemEntry,
+        OverviewUsageEntry,
+    )
 
-TABLE_KEYS = ("members", "usage", "locations")
-"""The keys of the parts that have many entries. A difference has only their changed entries."""
+Entry = TypeVar("Entry")
 
-_SEVERITIES = ("error", "warning", "note")
+
+class ProblemSeverity(StrEnum):
+    """How serious a problem in the overview is, the worst first."""
+
+    ERROR = "error"
+    WARNING = "warning"
+    NOTE = "note"
+
+
+_SEVERITY_RANKS: Mapping[str, int] = {severity: rank for rank, severity in enumerate(ProblemSeverity)}
 _FAILED_CHANGES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
@@ -72,11 +93,11 @@ class HostOverview:
     """The part of the overview that comes from one host."""
 
     seen: HostObservation
-    host: Document
-    problems: Sequence[Document]
-    members: Document
-    usage: Document
-    locations: Document
+    host: OverviewHostEntry
+    problems: Sequence[OverviewProblemEntry]
+    members: Mapping[str, OverviewMemberEntry]
+    usage: Mapping[str, OverviewUsageEntry]
+    locations: Mapping[str, OverviewLocationEntry]
 
 
 def has_same_state(before: HostObservation, after: HostObservation) -> bool:
@@ -107,40 +128,60 @@ def build_host_overview(observation: HostObservation, now: float, before: HostOv
     )
 
 
-def build_overview(parts: Sequence[HostOverview]) -> Document:
+def build_overview(parts: Sequence[HostOverview]) -> OverviewParts:
     """Return the overview, from the parts of all hosts in the order of the configuration."""
     views = [part.seen.view for part in parts]
     trees = [view.tree for view in views if view.is_current and view.tree is not None]
     problems = [
         *(problem for part in parts for problem in part.problems),
-        *(_build_problem("warning", line) for tree in trees[:1] for line in list_placement_warnings(tree.coordination)),
-        *(_build_problem("note", line) for line in (describe_host_differences(views) if len(views) > 1 else ())),
+        *(
+            _build_problem(ProblemSeverity.WARNING, line)
+            for tree in trees[:1]
+            for line in list_placement_warnings(tree.coordination)
+        ),
+        *(
+            _build_problem(ProblemSeverity.NOTE, line)
+            for line in (describe_host_differences(views) if len(views) > 1 else ())
+        ),
     ]
     return {
         "hosts": [part.host for part in parts],
         "problems": sorted(problems, key=_rank_problem),
         "groups": _build_group_entries(parts),
-        **{
-            table: {key: entry for part in parts for key, entry in getattr(part, table).items()} for table in TABLE_KEYS
-        },
+        "members": {key: entry for part in parts for key, entry in part.members.items()},
+        "usage": {key: entry for part in parts for key, entry in part.usage.items()},
+        "locations": {key: entry for part in parts for key, entry in part.locations.items()},
     }
 
 
-def diff_overviews(before: Document, after: Document) -> Document:
-    """Return the parts that have changed. Of a table it has the changed entries, and None for each removed one."""
-    found = {name: part for name, part in after.items() if name not in TABLE_KEYS and part != before[name]}
-    for table in TABLE_KEYS:
-        old, new = before[table], after[table]
-        changed = {key: each for key, each in new.items() if each is not old.get(key) and each != old.get(key)}
-        if entries := changed | dict.fromkeys(old.keys() - new.keys()):
-            found[table] = entries
+def diff_overviews(before: OverviewParts, after: OverviewParts) -> OverviewDifference:
+    """Return the parts that have changed."""
+    found: OverviewDifference = {}
+    if after["hosts"] != before["hosts"]:
+        found["hosts"] = after["hosts"]
+    if after["problems"] != before["problems"]:
+        found["problems"] = after["problems"]
+    if after["groups"] != before["groups"]:
+        found["groups"] = after["groups"]
+    if members := _diff_tables(before["members"], after["members"]):
+        found["members"] = members
+    if usage := _diff_tables(before["usage"], after["usage"]):
+        found["usage"] = usage
+    if locations := _diff_tables(before["locations"], after["locations"]):
+        found["locations"] = locations
     return found
+
+
+def _diff_tables(old: Mapping[str, Entry], new: Mapping[str, Entry]) -> dict[str, Entry | None]:
+    """Return the changed entries of a table, and None for each removed one."""
+    changed = {key: each for key, each in new.items() if each is not old.get(key) and each != old.get(key)}
+    return changed | dict.fromkeys(old.keys() - new.keys())
 
 
 # Hosts
 
 
-def _build_host_entry(observation: HostObservation) -> Document:
+def _build_host_entry(observation: HostObservation) -> OverviewHostEntry:
     view, measurement = observation.view, observation.measurement
     return {
         "name": view.name,
@@ -153,7 +194,7 @@ def _build_host_entry(observation: HostObservation) -> Document:
     }
 
 
-def _build_change_entry(tree: TreeView) -> Document | None:
+def _build_change_entry(tree: TreeView) -> OverviewChangeEntry | None:
     if (change := build_change_document(tree.change)) is None:
         return None
     affected, changed = count_trial_members(tree.agents)
@@ -169,7 +210,7 @@ def _build_change_entry(tree: TreeView) -> Document | None:
 # Members
 
 
-def _build_member_entries(view: HostView, now: float, before: HostOverview | None) -> Document:
+def _build_member_entries(view: HostView, now: float, before: HostOverview | None) -> Mapping[str, OverviewMemberEntry]:
     if view.tree is None:
         return {}
     agents = {each.agent: each for each in view.tree.agents}
@@ -181,7 +222,7 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
     }
 
 
-def _find_unchanged_entries(view: HostView, before: HostOverview) -> Document:
+def _find_unchanged_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
     """Return the entries of the members whose views are still the same objects."""
     old, new = before.seen.view.tree, view.tree
     are_current = before.seen.view.is_current and view.is_current
@@ -191,7 +232,9 @@ def _find_unchanged_entries(view: HostView, before: HostOverview) -> Document:
     return {(key := qualify_with_host(each.member, view.name)): before.members[key] for each in same}
 
 
-def _build_member_entry(member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float) -> Document:
+def _build_member_entry(
+    member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float
+) -> OverviewMemberEntry:
     host_member, name = HostMember(member=member, host=view), member.agent
     agent = agents.get(name) if view.is_current else None
     return {
@@ -221,7 +264,7 @@ def _format_address(member: MemberView) -> str | None:
     return None if member.port is None else join_address(member.host, member.port)
 
 
-def _build_usage_entries(observation: HostObservation) -> Document:
+def _build_usage_entries(observation: HostObservation) -> Mapping[str, OverviewUsageEntry]:
     if observation.measurement is None or observation.view.tree is None:
         return {}
     loads = map_loads_to_members(observation.view.tree.members, observation.measurement.loads)
@@ -239,7 +282,7 @@ def _build_usage_entries(observation: HostObservation) -> Document:
     }
 
 
-def _build_error_fields(view: MemberView | LoadView | None) -> Document:
+def _build_error_fields(view: MemberView | LoadView | None) -> ErrorRateFields:
     if view is None:
         return {"error_rate": None, "ejected_at": None, "ejection": ""}
     return {
@@ -253,7 +296,7 @@ def _build_error_fields(view: MemberView | LoadView | None) -> Document:
 # Services
 
 
-def _build_location_entries(observation: HostObservation) -> Document:
+def _build_location_entries(observation: HostObservation) -> Mapping[str, OverviewLocationEntry]:
     view, measurement, before = observation.view, observation.measurement, observation.previous_measurement
     if measurement is None or view.tree is None:
         return {}
@@ -295,12 +338,12 @@ def _compute_request_rate(before: int | None, after: int | None, period_s: float
 # Groups
 
 
-def _build_group_entries(parts: Sequence[HostOverview]) -> list[Document]:
+def _build_group_entries(parts: Sequence[HostOverview]) -> list[OverviewGroupEntry]:
     """Return each group once. Hosts that share no etcd have different groups of the same name."""
     all_groups = [
         _build_group_entry(each, part) for part in parts if part.seen.host_facts for each in part.seen.host_facts.groups
     ]
-    found: dict[str, list[Document]] = {}
+    found: dict[str, list[OverviewGroupEntry]] = {}
     # The leader's own host knows which member it is.
     for group in sorted(all_groups, key=lambda each: (each["group"], each["member"] is None)):
         alike = found.setdefault(group["group"], [])
@@ -309,7 +352,7 @@ def _build_group_entries(parts: Sequence[HostOverview]) -> list[Document]:
     return [each for alike in found.values() for each in alike]
 
 
-def _build_group_entry(group: LeaderView, part: HostOverview) -> Document:
+def _build_group_entry(group: LeaderView, part: HostOverview) -> OverviewGroupEntry:
     leading = (key for key, each in part.members.items() if each["pid"] == group.pid)
     return {
         "group": group.group,
@@ -324,16 +367,32 @@ def _build_group_entry(group: LeaderView, part: HostOverview) -> Document:
 # Problems
 
 
-def _build_problem(severity: str, title: str, **more: Any) -> Document:
-    usual = {"why": "", "remedy": "", "members": [], "is_given_up": False, "is_host": False}
-    return {"severity": severity, "title": title, **usual, **more}
+def _build_problem(
+    severity: ProblemSeverity,
+    title: str,
+    *,
+    why: str = "",
+    remedy: str = "",
+    members: Sequence[str] = (),
+    is_given_up: bool = False,
+    is_host: bool = False,
+) -> OverviewProblemEntry:
+    return {
+        "severity": severity.value,
+        "title": title,
+        "why": why,
+        "remedy": remedy,
+        "members": list(members),
+        "is_given_up": is_given_up,
+        "is_host": is_host,
+    }
 
 
-def _rank_problem(problem: Document) -> tuple[int, bool, int]:
-    return _SEVERITIES.index(problem["severity"]), not problem["is_host"], -len(problem["members"])
+def _rank_problem(problem: OverviewProblemEntry) -> tuple[int, bool, int]:
+    return _SEVERITY_RANKS[problem["severity"]], not problem["is_host"], -len(problem["members"])
 
 
-def _iter_problems(observation: HostObservation, now: float) -> Iterator[Document]:
+def _iter_problems(observation: HostObservation, now: float) -> Iterator[OverviewProblemEntry]:
     view, tree = observation.view, observation.view.tree
     if not view.is_current or tree is None:
         yield _build_silent_host_problem(view)
@@ -343,11 +402,11 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Documen
     )
     for problem in find_member_problems(members, tree.agents, host=view.name):
         yield _build_problem(
-            "warning" if problem.has_recovered else "error",
+            ProblemSeverity.WARNING if problem.has_recovered else ProblemSeverity.ERROR,
             f"{problem.names} {problem.symptom}",
             why=problem.reason,
             remedy="" if problem.has_recovered else problem.remedy,
-            members=list(problem.members),
+            members=problem.members,
             is_given_up=problem.is_given_up,
         )
     failure = tree.change.differs if tree.change is not None and tree.change.result in _FAILED_CHANGES else ""
@@ -362,11 +421,11 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Documen
         each for each in tree.agents if each.phase not in {AgentPhase.DONE, AgentPhase.GAVE_UP}
     )
     prefix = f"{view.name}: " if view.name else ""
-    yield from (_build_problem("warning", prefix + line) for line in warnings)
-    yield from (_build_problem("note", prefix + line) for line in remarks)
+    yield from (_build_problem(ProblemSeverity.WARNING, prefix + line) for line in warnings)
+    yield from (_build_problem(ProblemSeverity.NOTE, prefix + line) for line in remarks)
 
 
-def _build_silent_host_problem(view: HostView) -> Document:
+def _build_silent_host_problem(view: HostView) -> OverviewProblemEntry:
     subject = f"host {view.name}" if view.name else "the cluster"
     state = (
         "does not answer"
@@ -376,4 +435,4 @@ def _build_silent_host_problem(view: HostView) -> Document:
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))
-    return _build_problem("error", f"{subject} {state}", why=why, remedy=remedy, has_addresses=True)
+    return _build_problem(ProblemSeverity.ERROR, f"{subject} {state}", why=why, remedy=remedy, is_host=True)

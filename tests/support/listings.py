@@ -31,6 +31,7 @@ from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
 from quaestor_actors.operations.views.explain import MemberExplanation
 from quaestor_actors.operations.views.explain_service import ServiceExplanation, build_service_listing
@@ -458,7 +459,7 @@ def listings() -> dict[str, OutputListing[Any]]:
         started_requests=1234,
     )
     verdict = HealthAnswer(
-        address="localhost:5161", service="Worker", status="NOT_SERVING", reason="the server says so"
+        address="localhost:5161", service="Worker", status=HealthCheckStatus.NOT_SERVING, reason="the server says so"
     )
     return {
         "status": build_status_listing(TROUBLED),

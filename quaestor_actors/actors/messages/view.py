@@ -13,6 +13,7 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
     DisplayState,
+    JobDisplayState,
     MemberState,
 )
 from quaestor_actors.core.wire_message import WireMessage
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
 
 UNKNOWN = DisplayState.UNKNOWN.value
 """The state of a member whose host or supervisor does not answer."""
-EJECTED = "ejected"
-"""The displayed state of a member that serves, but gets few calls because it fails too many."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,10 +112,11 @@ class MemberView(WireMessage):
     def display_state(self) -> str:
         """The state to display: a job does not serve, and it is not stopped between its runs."""
         if self.job is None:
-            return self.state if self.ejected_at is None else EJECTED
+            return self.state if self.ejected_at is None else DisplayState.EJECTED.value
         if self.state == MemberState.STOPPED:
-            return "paused" if self.job.paused else "idle"
-        return "running" if self.state in {MemberState.STARTING, MemberState.SERVING} else self.state
+            return (JobDisplayState.PAUSED if self.job.paused else JobDisplayState.IDLE).value
+        is_running = self.state in {MemberState.STARTING, MemberState.SERVING}
+        return JobDisplayState.RUNNING.value if is_running else self.state
 
     @property
     def display_since(self) -> float:
@@ -181,7 +181,7 @@ class LocationView:
     address: str
     """The address of the location, or `client HOST:PORT` for a client."""
     state: str
-    """`offered`, `withheld`, `ejected`, `restored` or `rejected`."""
+    """The value of a `LocationEventState`."""
     detail: str
 
 

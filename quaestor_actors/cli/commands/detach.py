@@ -23,6 +23,7 @@ from quaestor_actors.adapters.output.own_output import wrap_nonblocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -193,7 +194,9 @@ def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> l
                 if (registry := status.tree.registry) is not None and registry.reason:
                     store = f"; {registry.store} cannot be used yet"
             except (NotRunningError, OperationError):
-                blockers = (Blocker(name="the cluster", state="starting", reason="it does not answer yet"),)
+                blockers = (
+                    Blocker(name="the cluster", state=ActorState.STARTING.value, reason="it does not answer yet"),
+                )
             if blockers:
                 progress.show(format_blocker_line(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
             ready = select.select(descriptors, [], [], POLL_INTERVAL_S)[0]

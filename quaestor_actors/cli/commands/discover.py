@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 import click
 
@@ -17,6 +18,9 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.server_access import ConnectionOptions
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import DiscoverDocument, FoundLocationDocument
 
 GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
@@ -85,7 +89,7 @@ def build_discover_listing(
         unranked: the number of servers that it cannot rank, if it has returned none.
     """
     rows = sorted(found, key=lambda one: (one.host, one.port)) if query.top is None else list(found)
-    locations = [
+    locations: list[FoundLocationDocument] = [
         {"service": one.service, "scope": one.scope, "host": one.host, "port": one.port, "use_tls": one.use_tls}
         for one in rows
     ]
@@ -100,17 +104,18 @@ def build_discover_listing(
             f"the balancer at {balancer} knows no server for {query.service!r}{scope}; "
             f"{_suggest_service(query.service, services)}"
         )
+    document: DiscoverDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "balancer": balancer,
+        "service": query.service,
+        "scope": query.scope,
+        "is_ranked": query.top is not None,
+        "locations": locations,
+    }
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "balancer": balancer,
-            "service": query.service,
-            "scope": query.scope,
-            "is_ranked": query.top is not None,
-            "locations": locations,
-        },
+        document=document,
         remarks=() if rows else (f"quaestor: {nothing}",),
     )
 

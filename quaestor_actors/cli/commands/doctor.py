@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator
-from dataclasses import asdict
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -25,6 +25,9 @@ from quaestor_actors.operations.queries.configuration import (
     read_like_launcher,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import DoctorDocument
 
 _NO_CONFIGURATION_TEXT = "not found in"
 """A part of the error if there is no configuration."""
@@ -120,13 +123,23 @@ def _try_read_configuration(
 def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = ()) -> OutputListing[Finding]:
     """Return the listing of the findings, the worst first."""
     rows = sorted(findings, key=lambda one: list(Severity).index(one.severity))
+    document: DoctorDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "findings": [
+            {
+                "check": one.check,
+                "severity": one.severity.value,
+                "what": one.what,
+                "where": one.where,
+                "remedy": one.remedy,
+            }
+            for one in rows
+        ],
+    }
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "findings": [{**asdict(one), "severity": one.severity.value} for one in rows],
-        },
+        document=document,
         custom_lines=tuple(line for one in rows for line in _render_finding(one)),
         remarks=(*remarks, *(() if rows else ("nothing is wrong",))),
     )

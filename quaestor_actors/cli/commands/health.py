@@ -9,6 +9,7 @@ import click
 
 from quaestor_actors.cli.server_options import add_server_options, normalize_address
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
+from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.server_access import ConnectionOptions
 from quaestor_actors.operations.views.listing import (
@@ -22,13 +23,13 @@ from quaestor_actors.operations.views.listing import (
 if TYPE_CHECKING:
     import grpc
 
-SERVING, NOT_SERVING, UNKNOWN, UNREACHABLE = "SERVING", "NOT_SERVING", "UNKNOWN", "unreachable"
+    from quaestor_actors.operations.documents.listings import HealthDocument
 
 EXIT_CODES = {
-    SERVING: ExitCode.OK,
-    NOT_SERVING: ExitCode.NOT_HEALTHY,
-    UNKNOWN: ExitCode.NOT_HEALTHY,
-    UNREACHABLE: ExitCode.FAILED,
+    HealthCheckStatus.SERVING: ExitCode.OK,
+    HealthCheckStatus.NOT_SERVING: ExitCode.NOT_HEALTHY,
+    HealthCheckStatus.UNKNOWN: ExitCode.NOT_HEALTHY,
+    HealthCheckStatus.UNREACHABLE: ExitCode.FAILED,
 }
 
 
@@ -39,7 +40,7 @@ class HealthAnswer:
     address: str
     service: str
     """The service's name; empty: the server as a whole."""
-    status: str
+    status: HealthCheckStatus
     reason: str
     remedy: str = ""
     """If the server does not answer: the reason and the remedy in one sentence."""
@@ -53,19 +54,29 @@ _COLUMNS: tuple[Column[HealthAnswer], ...] = (
         exact_text=lambda one: one.service,
         tier=TableTier.CONDENSED,
     ),
-    Column(title="STATUS", text=lambda one: one.status, colour=lambda one: choose_state_colour(one.status)),
+    Column(title="STATUS", text=lambda one: one.status.value, colour=lambda one: choose_state_colour(one.status)),
     Column(title="WHY", text=lambda one: one.reason, is_flexible=True, is_informative=lambda one: bool(one.reason)),
 )
 
 
-def build_health_listing(verdict: HealthAnswer) -> OutputListing[HealthAnswer]:
+def build_health_listing(answer: HealthAnswer) -> OutputListing[HealthAnswer]:
     """Return a listing with one row for the answer."""
-    fields = ("address", "service", "status", "reason")
+    document: HealthDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "checks": [
+            {
+                "address": answer.address,
+                "service": answer.service,
+                "status": answer.status.value,
+                "reason": answer.reason,
+            }
+        ],
+    }
     return OutputListing(
         columns=_COLUMNS,
-        rows=(verdict,),
-        document={"schemaVersion": SCHEMA_VERSION, "checks": [{name: getattr(verdict, name) for name in fields}]},
-        remarks=(f"quaestor: {verdict.remedy}",) if verdict.remedy else (),
+        rows=(answer,),
+        document=document,
+        remarks=(f"quaestor: {answer.remedy}",) if answer.remedy else (),
     )
 
 
@@ -103,11 +114,16 @@ def check_health(address: str, service: str, access: ConnectionOptions) -> Healt
         except grpc.RpcError as error:
             return _classify_rpc_error(error, address=address, service=service, access=access)
         if response.status == health_pb2.HealthCheckResponse.SERVING:
-            return HealthAnswer(address=address, service=service, status=SERVING, reason="")
+            return HealthAnswer(address=address, service=service, status=HealthCheckStatus.SERVING, reason="")
         if response.status == health_pb2.HealthCheckResponse.NOT_SERVING:
-            return HealthAnswer(address=address, service=service, status=NOT_SERVING, reason="the server says so")
+            return HealthAnswer(
+                address=address, service=service, status=HealthCheckStatus.NOT_SERVING, reason="the server says so"
+            )
         return HealthAnswer(
-            address=address, service=service, status=UNKNOWN, reason=f"the server answers with {response.status}"
+            address=address,
+            service=service,
+            status=HealthCheckStatus.UNKNOWN,
+            reason=f"the server answers with {response.status}",
         )
 
 
@@ -119,17 +135,17 @@ def _classify_rpc_error(error: grpc.RpcError, *, address: str, service: str, acc
     match error.code():
         case grpc.StatusCode.NOT_FOUND:
             reason = f'the server does not know the service "{service}"'
-            return HealthAnswer(address=address, service=service, status=UNKNOWN, reason=reason)
+            return HealthAnswer(address=address, service=service, status=HealthCheckStatus.UNKNOWN, reason=reason)
         case grpc.StatusCode.UNIMPLEMENTED:
             reason = "the server does not implement grpc.health.v1.Health"
-            return HealthAnswer(address=address, service=service, status=UNKNOWN, reason=reason)
+            return HealthAnswer(address=address, service=service, status=HealthCheckStatus.UNKNOWN, reason=reason)
         case _:
             sentence = explain_rpc_error(error, address=address, access=access, service="grpc.health.v1.Health")
             reason, _, remedy = sentence.partition("; ")
             return HealthAnswer(
                 address=address,
                 service=service,
-                status=UNREACHABLE,
+                status=HealthCheckStatus.UNREACHABLE,
                 reason=reason,
                 remedy=sentence if remedy else "",
             )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -14,6 +14,10 @@ from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.server_access import ConnectionOptions
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import LoadDocument, ServiceLoadDocument
+    from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 
 GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
 TICKS_PER_MICROSECOND = 10
@@ -78,12 +82,11 @@ _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
 
 def build_load_listing(load: ServiceLoadRow) -> OutputListing[ServiceLoadRow]:
     """Return a listing with one row for the load."""
-    return OutputListing(
-        columns=_COLUMNS, rows=(load,), document={"schemaVersion": SCHEMA_VERSION, "loads": [_to_document(load)]}
-    )
+    document: LoadDocument = {"schemaVersion": SCHEMA_VERSION, "loads": [_build_load_document(load)]}
+    return OutputListing(columns=_COLUMNS, rows=(load,), document=document)
 
 
-def _to_document(load: ServiceLoadRow) -> dict[str, Any]:
+def _build_load_document(load: ServiceLoadRow) -> ServiceLoadDocument:
     report = load.report
     return {
         "address": load.address,
@@ -147,7 +150,7 @@ def fetch_load(address: str, service: str, scope: str, access: ConnectionOptions
     return ServiceLoadRow(address=address, service=service, scope=scope, report=_parse_load_report(response))
 
 
-def _parse_load_report(response: Any) -> LoadReport:
+def _parse_load_report(response: LoadReportResponse) -> LoadReport:
     stats = response.server_stats
     return parse_load_report(
         timestamp_ticks=response.timestamp_ticks,

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -27,6 +28,9 @@ from quaestor_actors.operations.queries.configuration import (
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier
 from quaestor_actors.operations.views.text import NO_VALUE
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import NotifyDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,24 +150,25 @@ def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcom
 
 def build_notify_listing(rows: list[NotifyRow]) -> OutputListing[NotifyRow]:
     """Return the listing of the receivers, in the order of the configuration."""
+    document: NotifyDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "receivers": [
+            {
+                "name": one.name,
+                "by": one.channel,
+                "unsent": one.unsent_count,
+                "problem": one.problem,
+                "incidents": list(one.incidents),
+                "trial": None
+                if one.test_outcome is None
+                else {"arrived": not one.test_outcome.problem, "problem": one.problem_text},
+            }
+            for one in rows
+        ],
+    }
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "receivers": [
-                {
-                    "name": one.name,
-                    "by": one.channel,
-                    "unsent": one.unsent_count,
-                    "problem": one.problem,
-                    "incidents": list(one.incidents),
-                    "trial": None
-                    if one.test_outcome is None
-                    else {"arrived": not one.test_outcome.problem, "problem": one.problem_text},
-                }
-                for one in rows
-            ],
-        },
+        document=document,
         remarks=() if rows else ("nobody hears of incidents; `notify` in clusterConfig names them: docs/alerts.md",),
     )

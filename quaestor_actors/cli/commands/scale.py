@@ -13,6 +13,7 @@ from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, wait_for_c
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.states import (
     DisplayState,
+    PlanVerb,
 )
 from quaestor_actors.operations.actions.scaling import scale_agent
 from quaestor_actors.operations.advice import format_advised_command
@@ -73,9 +74,10 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 
 def print_change(state: GoalState) -> None:
     """Print the result for one member that the scaling starts, stops or replaces."""
-    action = {WantedState.GONE: "stop", WantedState.RESTARTED: "replace"}.get(state.goal.outcome, "start")
+    verbs = {WantedState.GONE: PlanVerb.STOP, WantedState.RESTARTED: PlanVerb.REPLACE}
     is_gone = state.state == DisplayState.NOT_THERE
-    click.echo(f"{'stop' if is_gone else action} {state.goal.name}: {'gone' if is_gone else format_state(state.state)}")
+    verb = PlanVerb.STOP if is_gone else verbs.get(state.goal.outcome, PlanVerb.START)
+    click.echo(f"{verb} {state.goal.name}: {DisplayState.GONE if is_gone else format_state(state.state)}")
 
 
 def _format_member_count(count: int) -> str:

@@ -6,11 +6,15 @@ import os
 import platform
 from dataclasses import dataclass
 from importlib import metadata
+from typing import TYPE_CHECKING
 
 import click
 
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import VersionsDocument
 
 _PACKAGES = (
     ("quaestor", "quaestor-actors"),
@@ -62,7 +66,8 @@ def build_version_listing() -> OutputListing[Component]:
     python = Component(name="python", version=platform.python_version())
     parts = (first, python, *others, Component(name="etcd", version=_find_etcd_version()))
     versions = {part.name.replace(" ", "_"): part.version for part in parts}
-    return OutputListing(columns=_COLUMNS, rows=parts, document={"schemaVersion": SCHEMA_VERSION, "versions": versions})
+    document: VersionsDocument = {"schemaVersion": SCHEMA_VERSION, "versions": versions}
+    return OutputListing(columns=_COLUMNS, rows=parts, document=document)
 
 
 @click.command

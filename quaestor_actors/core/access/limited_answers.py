@@ -10,12 +10,14 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
-from typing import Any, ClassVar, Final
+from typing import ClassVar, Final
 
+from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.member_name import MemberName
 
-Document = Mapping[str, Any]
-FilterRule = Callable[[Any], Any]
+Document = Mapping[str, object]
+"""A document of any schema, or an object in it."""
+FilterRule = Callable[[object], object]
 """A function that returns the part of a value that the token may see."""
 
 HIDDEN_PLACEHOLDER: Final = "[hidden from this token]"
@@ -78,7 +80,11 @@ class AnswerFilter:
 
     def _filter_explanation(self, document: Document) -> Document | None:
         agent, actor = document["agent"], document["supervisor"]
-        if not (self._is_own_agent(agent["agent"]) if agent else actor and self._is_own_actor(actor["name"])):
+        if agent:
+            is_own = self._is_own_agent(_get_text(agent, "agent"))
+        else:
+            is_own = bool(actor) and self._is_own_actor(_get_text(actor, "name"))
+        if not is_own:
             return None
         return self._filter_answer(
             document,
@@ -87,7 +93,7 @@ class AnswerFilter:
             events=self._select_own_events,
             change=self._filter_change,
             others=lambda others: [
-                filtered for each in others if (filtered := self._filter_explanation(each)) is not None
+                filtered for each in _as_objects(others) if (filtered := self._filter_explanation(each)) is not None
             ],
         )
 
@@ -96,7 +102,7 @@ class AnswerFilter:
 
     def _filter_log_line(self, document: Document) -> Document | None:
         is_remark = not document["member"] and not document["text"]
-        is_visible = is_remark or self._is_own_member(document["member"])
+        is_visible = is_remark or self._is_own_member(_get_text(document, "member"))
         return self._filter_answer(document, "time", "member", "text") if is_visible else None
 
     def _filter_overview(self, document: Document) -> Document:
@@ -138,60 +144,70 @@ class AnswerFilter:
 
     # Parts about the cluster
 
-    def _filter_host(self, host: Document) -> Document:
+    def _filter_host(self, host: object) -> Document:
         return _pick_fields(
             host,
             *_HOST_FIELDS,
             reason=self._cut_at_other_agent,
             registry=self._filter_registry,
             change=self._filter_change,
-            scaled=lambda agents: list(filter(self._is_own_agent, agents)),
+            scaled=lambda agents: list(filter(self._is_own_agent, _as_texts(agents))),
         )
 
-    def _filter_registry(self, registry: Document) -> Document:
+    def _filter_registry(self, registry: object) -> Document:
         return _pick_fields(registry, "store", "state", "since", reason=self._cut_at_other_agent)
 
-    def _filter_coordination(self, view: Document) -> Document:
+    def _filter_coordination(self, view: object) -> Document:
         places = self._build_entries_rule("member", self._is_own_member)
         return _pick_fields(
             view, "host", "coordinator", "hosts", "since", trouble=self._cut_at_other_agent, places=places
         )
 
-    def _filter_change(self, change: Document) -> Document:
+    def _filter_change(self, change: object) -> Document:
         # The reason begins with the member that has failed. Any other may quote the files.
-        is_own = self._is_own_agent(change["reason"].partition("/")[0])
+        is_own = self._is_own_agent(_get_text(change, "reason").partition("/")[0])
         texts = dict.fromkeys(
             ("reason", "differs"), self._cut_at_other_agent if is_own else lambda text: text and HIDDEN_PLACEHOLDER
         )
         return _pick_fields(change, "result", "at", "by", "how", "canary", **texts)
 
-    def _filter_problems(self, problems: Iterable[Document]) -> list[Document]:
-        own = (each for each in problems if each["is_host"] or any(map(self._is_own_member, each["members"])))
+    def _filter_problems(self, problems: object) -> list[Document]:
         return [
-            {**self._filter_entry(each), "members": list(filter(self._is_own_member, each["members"]))} for each in own
+            {**self._filter_fields(each), "members": members}
+            for each in _as_objects(problems)
+            if (members := list(filter(self._is_own_member, _as_texts(each["members"])))) or each["is_host"]
         ]
 
     # Entries of agents
 
     def _build_entries_rule(self, field: str, is_own: Callable[[str], bool]) -> FilterRule:
-        return lambda entries: [self._filter_entry(each) for each in entries if is_own(each[field])]
+        return lambda entries: [
+            self._filter_fields(each) for each in _as_objects(entries) if is_own(_get_text(each, field))
+        ]
 
-    def _select_own_events(self, events: Iterable[Document]) -> list[Document]:
-        return [self._filter_entry(each) for each in events if self._is_own_event(each)]
+    def _select_own_events(self, events: object) -> list[Document]:
+        return [self._filter_fields(each) for each in _as_objects(events) if self._is_own_event(each)]
 
-    def _filter_member_table(self, table: Document) -> Document:
-        return {member: self._filter_entry(each) for member, each in table.items() if self._is_own_member(member)}
+    def _filter_member_table(self, table: object) -> Document:
+        return {
+            member: self._filter_entry(each)
+            for member, each in _as_object(table).items()
+            if self._is_own_member(member)
+        }
 
-    def _filter_locations(self, table: Document) -> Document:
+    def _filter_locations(self, locations: object) -> Document:
         """Return the own locations. A removed one no longer names its member, so the sent ones are remembered."""
+        table = _as_object(locations)
         own = {
-            key: self._filter_entry(each) for key, each in table.items() if each and self._is_own_member(each["member"])
+            key: self._filter_entry(each)
+            for key, each in table.items()
+            if each and self._is_own_member(_get_text(each, "member"))
         }
         gone = self._sent_locations & (table.keys() - own.keys())
         self._sent_locations = (self._sent_locations | own.keys()) - gone
         return {**own, **dict.fromkeys(gone)}
 
-    def _filter_entry(self, value: Any) -> Any:
+    def _filter_entry(self, value: object) -> object:
         """Return a value about an own agent, with each text cut where it names another one."""
         match value:
             case str():
@@ -199,14 +215,15 @@ class AnswerFilter:
             case list() | tuple():
                 return [self._filter_entry(each) for each in value]
             case dict():
-                return {
-                    name: each if name in _UNFILTERED_FIELDS else self._filter_entry(each)
-                    for name, each in value.items()
-                }
+                return self._filter_fields(value)
             case _:
                 return value
 
-    def _cut_at_other_agent(self, text: str) -> str:
+    def _filter_fields(self, entry: Document) -> Document:
+        return {name: each if name in _UNFILTERED_FIELDS else self._filter_entry(each) for name, each in entry.items()}
+
+    def _cut_at_other_agent(self, value: object) -> str:
+        text = _as_text(value)
         if not text or _TIMESTAMP_PATTERN.fullmatch(text):
             return text
         self._names_pattern = self._names_pattern or _compile_names(self._list_agent_names())
@@ -226,18 +243,18 @@ class AnswerFilter:
 
     def _is_own_event(self, event: Document) -> bool:
         # The cluster, a host or a group may have the name of an agent.
-        subject = event["subject"]
+        subject = _get_text(event, "subject")
         match event["kind"]:
-            case "member":
+            case EventKind.MEMBER:
                 return self._is_own_member(subject)
-            case "agent":
+            case EventKind.AGENT:
                 return self._is_own_agent(subject)
-            case "actor":
+            case EventKind.ACTOR:
                 return self._is_own_actor(subject)
-            case "location":
+            case EventKind.LOCATION:
                 return self._is_own_agent(subject.rpartition(" at ")[0])
-            case "configuration":
-                return event["after"].startswith("scaled by ") and self._is_own_agent(subject)
+            case EventKind.CONFIGURATION:
+                return _get_text(event, "after").startswith("scaled by ") and self._is_own_agent(subject)
             case _:
                 return False
 
@@ -246,21 +263,54 @@ FILTERED_SCHEMAS: Final = frozenset(AnswerFilter.RULES)
 """The schemas that have a filter. A token for some agents gets no other documents."""
 
 
-def _pick_fields(document: Document, *kept_fields: str, **rules: FilterRule) -> Document:
+def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> Document:
     """Return a document with the kept fields, and with the results of the rules. Other fields keep only numbers."""
 
-    def filter_field(name: str, value: Any) -> Any:
+    def filter_field(name: str, value: object) -> object:
         if name in kept_fields or value is None or isinstance(value, int | float):
             return value
         if name in rules:
             return rules[name](value)
         return "" if isinstance(value, str) else [] if isinstance(value, list | tuple) else None
 
-    return {name: filter_field(name, value) for name, value in document.items()}
+    return {name: filter_field(name, value) for name, value in _as_object(document).items()}
 
 
 def _build_list_rule(rule: FilterRule) -> FilterRule:
-    return lambda values: [rule(each) for each in values]
+    return lambda values: [rule(each) for each in _as_list(values)]
+
+
+# A value of another type than its schema says is a bug. It raises TypeError, so the token gets nothing.
+
+
+def _as_object(value: object) -> Document:
+    if not isinstance(value, dict):
+        raise TypeError(f"expected an object, not {type(value).__name__}")
+    return value
+
+
+def _as_list(value: object) -> Iterable[object]:
+    if not isinstance(value, list | tuple):
+        raise TypeError(f"expected a list, not {type(value).__name__}")
+    return value
+
+
+def _as_text(value: object) -> str:
+    if not isinstance(value, str):
+        raise TypeError(f"expected a text, not {type(value).__name__}")
+    return value
+
+
+def _as_objects(value: object) -> Iterable[Document]:
+    return map(_as_object, _as_list(value))
+
+
+def _as_texts(value: object) -> Iterable[str]:
+    return map(_as_text, _as_list(value))
+
+
+def _get_text(entry: object, field: str) -> str:
+    return _as_text(_as_object(entry)[field])
 
 
 @lru_cache(maxsize=4)

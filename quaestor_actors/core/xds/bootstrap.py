@@ -6,11 +6,40 @@ import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
 
 from quaestor_actors.core.location import ClientTls, join_address, split_address
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.core.xds.names import CERTIFICATE_PROVIDER
+
+if TYPE_CHECKING:
+
+    class _ChannelCredentials(TypedDict):
+        type: str
+        config: NotRequired[dict[str, str]]
+
+    class _XdsServer(TypedDict):
+        server_uri: str
+        channel_creds: list[_ChannelCredentials]
+        server_features: list[str]
+        SERVER_URI: NotRequired[str]
+
+    class _XdsNode(TypedDict):
+        id: str
+        cluster: str
+        locality: dict[str, str]
+
+    class _CertificateProvider(TypedDict):
+        plugin_name: str
+        config: dict[str, str]
+
+    class GrpcBootstrap(TypedDict):
+        """The bootstrap of a gRPC client, as far as quaestor writes it."""
+
+        xds_servers: list[_XdsServer]
+        node: _XdsNode
+        certificate_providers: NotRequired[dict[str, _CertificateProvider]]
+
 
 BOOTSTRAP_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP_CONFIG"
 """The variable in which gRPC expects the bootstrap."""
@@ -110,35 +139,37 @@ def join_servers(plane: ControlPlaneTarget) -> str | None:
     return f"ipv6:{','.join(join_address(*each) for each in mapped)}"
 
 
-def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = False) -> dict[str, Any]:
+def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = False) -> GrpcBootstrap:
     """Return the bootstrap of a gRPC client: https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md.
 
     Args:
         plane: The balancers.
         joins_servers: The first entry is that of `join_servers`, which Java cannot read.
     """
-    credentials: dict[str, Any] = {"type": "insecure"}
+    credentials: _ChannelCredentials = {"type": "insecure"}
     if plane.has_tls:
         credentials = {"type": "tls", "config": _collect_tls_files(plane.tls)}
     of_services = _collect_tls_files(plane.service_tls)
-    provider = {
+    provider: _CertificateProvider = {
         "plugin_name": "file_watcher",
         "config": {**of_services, "refresh_interval": _CERTIFICATE_REFRESH_INTERVAL},
     }
     # Clients of before 2022 need the feature.
-    servers = [
+    servers: list[_XdsServer] = [
         {"server_uri": server, "channel_creds": [credentials], "server_features": ["xds_v3"]}
         for server in plane.servers
     ]
     if joins_servers and len(servers) > 1 and (joined := join_servers(plane)) is not None:
         # Go cannot read the list either. But it alone ignores the case of keys, and takes the later one.
         servers[0] |= {"server_uri": joined, "SERVER_URI": plane.servers[0]}
-    return {
+    bootstrap: GrpcBootstrap = {
         "xds_servers": servers,
         # Node.js fails without a locality, and is content with an empty one.
         "node": {"id": plane.node, "cluster": plane.cluster, "locality": {}},
-        **({"certificate_providers": {CERTIFICATE_PROVIDER: provider}} if of_services else {}),
     }
+    if of_services:
+        bootstrap["certificate_providers"] = {CERTIFICATE_PROVIDER: provider}
+    return bootstrap
 
 
 def build_bootstrap_variable(plane: ControlPlaneTarget, member: str) -> dict[str, str]:

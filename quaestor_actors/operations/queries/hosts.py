@@ -18,9 +18,7 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import SystemRecord
-from quaestor_actors.core.states import (
-    HostPresence,
-)
+from quaestor_actors.core.states import HostPresence
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.remarks import emit_remark
@@ -195,7 +193,14 @@ def _ask_own_root(directory: Path, request: Any, timeout_s: float) -> WireMessag
 def _build_local_host_view(tree: TreeView | None) -> HostView:
     now = time.time()
     return HostView(
-        name=THIS_HOST, address="", state="here", since=now, reason="", tree=tree, tree_at=now, is_current=True
+        name=THIS_HOST,
+        address="",
+        state=HostPresence.HERE.value,
+        since=now,
+        reason="",
+        tree=tree,
+        tree_at=now,
+        is_current=True,
     )
 
 

@@ -26,6 +26,7 @@ from quaestor_actors.operations.views.text import format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import MemberOutput, OutputReply
+    from quaestor_actors.operations.documents.listings import LogLineFields
 
 DEFAULT_LINE_COUNT = 100
 UNSELECTED_LINE_COUNT = 10
@@ -295,6 +296,6 @@ def _find_local_files(
 
 def encode_json_lines(lines: OutputLines) -> str:
     """Return lines of JSON. There may be millions with the same beginnings, so only the text is written anew."""
-    at = None if lines.at is None else format_timestamp(lines.at)
-    begin = json.dumps({"time": at, "member": lines.member})[:-1]
+    fields: LogLineFields = {"time": None if lines.at is None else format_timestamp(lines.at), "member": lines.member}
+    begin = json.dumps(fields)[:-1]
     return "".join([f'{begin}, "text": {json.dumps(text.decode(errors="replace"))}}}\n' for text in lines.texts])

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     import grpc
@@ -36,7 +36,7 @@ class ConnectionOptions:
         import grpc
 
         # The server is in the internal network; a proxy from the environment is for the internet.
-        options: list[tuple[str, Any]] = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        options: list[tuple[str, int | str]] = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
         if not self.use_tls:
             with grpc.insecure_channel(address, options=options) as channel:
                 yield channel

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
 from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.queries.peers import fetch_daemon_status
 from quaestor_actors.operations.queries.restart_due import CODE_REPLACED_MESSAGE, describe_restart, is_restart_due
-from quaestor_actors.operations.views.listing import OutputListing, resolve_document
-from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
 from quaestor_actors.transport.running_clusters import find_all_orphans
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import CanarySideDocument, OrphanDocument, StatusDocument
 
 
 def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int | None = None) -> OutputListing[Any]:
@@ -28,10 +32,20 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
     """
     listing = build_status_listing(status)
     compared, canary = _compare_canaries(directory, status, width)
-    lines, documents = ((), []) if status.selectors else _describe_groups()
+    lines, groups = ((), []) if status.selectors else _describe_groups()
     orphan_lines, without_cluster = ((), []) if status.selectors else _describe_orphans()
     is_due = is_restart_due(directory)
     restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_restart(directory)}",) if is_due else ()
+
+    def build_document() -> StatusDocument:
+        return {
+            **build_cluster_document(status),
+            "canary": canary,
+            "groups": groups,
+            "without_cluster": without_cluster,
+            "restart_due": is_due,
+        }
+
     return replace(
         listing,
         header_lines=(
@@ -42,19 +56,13 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
             *orphan_lines,
             *compared,
         ),
-        document=lambda: {
-            **resolve_document(listing),
-            "canary": canary,
-            "groups": documents,
-            "without_cluster": without_cluster,
-            "restart_due": is_due,
-        },
+        document=build_document,
     )
 
 
 def _compare_canaries(
     directory: Path, status: ClusterStatus, width: int | None
-) -> tuple[tuple[str, ...], list[dict[str, Any]]]:
+) -> tuple[tuple[str, ...], list[CanarySideDocument]]:
     """Return the lines that compare canaries with the other members, and the same as plain data."""
     trees = (host.tree for host in index_hosts_by_name(status).values() if host.is_current)
     if not any(tree is not None and tree.change is not None and tree.change.canary for tree in trees):
@@ -69,7 +77,7 @@ def _compare_canaries(
     return ("", *format_side_table(found, None if width is None else width - 1)), build_side_documents(found)
 
 
-def _describe_groups() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
+def _describe_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
     """Return the lines about the groups that services here have joined, and the same as plain data."""
     try:
         reply = fetch_daemon_status()
@@ -85,7 +93,7 @@ def _describe_groups() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
     return format_group_lines(groups, parse_stores(reply), now), [build_group_document(each, now) for each in groups]
 
 
-def _describe_orphans() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
+def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanDocument]]:
     """Return the lines about members that outlive their stopped cluster, and the same as plain data."""
     if not (left := find_all_orphans(os.environ)):
         return (), []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, map_loads_to_members
 from quaestor_actors.core.agent.rolling import CHANGED_REASON
@@ -18,7 +18,10 @@ from quaestor_actors.operations.views.status import build_errors_column, sort_me
 from quaestor_actors.operations.views.text import NO_VALUE
 from quaestor_actors.operations.views.top import format_decimal
 
-_STARTING_STATES = frozenset({"starting", "successor starting"})
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import CanarySideDocument
+
+_STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
 _FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})
 """The states in which a member first has a configuration: a new start, or a successor that already serves."""
 _PREVIOUS_PREFIX = "former "
@@ -125,7 +128,7 @@ def format_side_table(sides_to_show: Sequence[CanarySide], width: int | None) ->
     return render_table(_COLUMNS, sides_to_show, width=width, has_colours=False)
 
 
-def build_side_documents(sides_to_show: Iterable[CanarySide]) -> list[dict[str, Any]]:
+def build_side_documents(sides_to_show: Iterable[CanarySide]) -> list[CanarySideDocument]:
     """Return both sides as plain data."""
     return [
         {

@@ -6,9 +6,8 @@ A configuration that is in force on all members needs no words.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict
 from math import ceil
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
 from quaestor_actors.core.duration import format_duration
@@ -17,6 +16,9 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.text import format_timestamp
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import ConfigurationDocument
 
 TRIAL_RESULTS = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The results of a configuration that only some members may have so far."""
@@ -101,6 +103,19 @@ def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
 
 
-def build_change_document(change: ConfigurationView | None) -> dict[str, Any] | None:
+def build_change_document(change: ConfigurationView | None) -> ConfigurationDocument | None:
     """Return the last configuration as plain data."""
-    return None if change is None else {**asdict(change), "at": format_timestamp(change.at)}
+    if change is None:
+        return None
+    return {
+        "number": change.number,
+        "result": change.result,
+        "reason": change.reason,
+        "at": format_timestamp(change.at),
+        "by": change.by,
+        "how": change.how,
+        "former": change.former,
+        "canary": change.canary,
+        "differs": change.differs,
+        "step": change.step,
+    }

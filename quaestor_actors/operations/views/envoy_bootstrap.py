@@ -1,24 +1,30 @@
-"""Builds the bootstrap with which Envoy gets its clusters from the balancers: a pure function."""
+"""Builds the bootstrap with which Envoy gets its clusters from the balancers: a pure function.
+
+Envoy defines its shape, and nothing here reads it, so it has the type of any JSON.
+"""
 
 from __future__ import annotations
 
 from copy import deepcopy
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.core.location import ClientTls, split_address
 from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
 from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER
 
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import Json, JsonObject
+
 CONTROL_PLANE_CLUSTER = "quaestor"
 """The name of the control plane among the clusters of Envoy."""
 
 
-def build_envoy_bootstrap(plane: ControlPlaneTarget) -> dict[str, Any]:
+def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
     """Return the part of Envoy's configuration with which it gets its clusters, and reports its calls."""
-    source = {"resource_api_version": "V3", "ads": {}}
+    source: JsonObject = {"resource_api_version": "V3", "ads": {}}
     # By default Envoy waits up to 30 s before it checks whether a balancer is back.
     retry_policy = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
-    services = {
+    services: JsonObject = {
         "transport_api_version": "V3",
         "grpc_services": [{"envoy_grpc": {"cluster_name": CONTROL_PLANE_CLUSTER, "retry_policy": retry_policy}}],
     }
@@ -66,32 +72,32 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> dict[str, Any]:
     }
 
 
-def _build_socket_address(server: str) -> dict[str, Any]:
+def _build_socket_address(server: str) -> JsonObject:
     host, port = split_address(server)
     return {"socket_address": {"address": host, "port_value": port}}
 
 
-def _build_health_checks(plane: ControlPlaneTarget) -> dict[str, Any]:
+def _build_health_checks(plane: ControlPlaneTarget) -> JsonObject:
     # Envoy leaves the first server only if it knows that it is down.
     if len(plane.servers) == 1:
         return {}
-    times = {"timeout": "1s", "interval": "2s", "unhealthy_threshold": 1, "healthy_threshold": 1}
+    times: JsonObject = {"timeout": "1s", "interval": "2s", "unhealthy_threshold": 1, "healthy_threshold": 1}
     return {"health_checks": [{**times, "tcp_health_check": {}}]}
 
 
-def _build_secrets(tls: ClientTls) -> list[dict[str, Any]]:
+def _build_secrets(tls: ClientTls) -> list[JsonObject]:
     """Return the files for services with TLS, by the names that their clusters use."""
-    secrets = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
+    secrets: list[JsonObject] = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
     if tls.client_certificate is not None:
         secrets.append({"name": CERTIFICATE_PROVIDER, "tls_certificate": _build_tls_certificate(tls)})
     return secrets
 
 
-def _build_transport_socket(plane: ControlPlaneTarget) -> dict[str, Any]:
+def _build_transport_socket(plane: ControlPlaneTarget) -> JsonObject:
     if not plane.has_tls:
         return {}
     kind = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext"
-    context: dict[str, Any] = {"validation_context": _build_validation_context(plane.tls)}
+    context: dict[str, Json] = {"validation_context": _build_validation_context(plane.tls)}
     if plane.tls.client_certificate is not None:
         context["tls_certificates"] = [_build_tls_certificate(plane.tls)]
     return {
@@ -108,13 +114,13 @@ def _build_transport_socket(plane: ControlPlaneTarget) -> dict[str, Any]:
     }
 
 
-def _build_validation_context(tls: ClientTls) -> dict[str, Any]:
+def _build_validation_context(tls: ClientTls) -> JsonObject:
     if tls.ca_certificate_file is None:
         return {"system_root_certs": {}}
     return {"trusted_ca": {"filename": tls.ca_certificate_file}}
 
 
-def _build_tls_certificate(tls: ClientTls) -> dict[str, Any]:
+def _build_tls_certificate(tls: ClientTls) -> JsonObject:
     return {
         "certificate_chain": {"filename": tls.client_certificate},
         "private_key": {"filename": tls.client_private_key_file},

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from datetime import datetime, tzinfo
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.states import (
+    GroupEventState,
     MemberState,
 )
 from quaestor_actors.operations.views.listing import (
@@ -20,15 +21,23 @@ from quaestor_actors.operations.views.listing import (
     OutputListing,
     TableTier,
     TextSpan,
+    build_host_field,
     choose_state_colour,
 )
 from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state, format_timestamp
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import EventDocument, EventsDocument, HostEventDocument
 
 _RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
 _SUBJECT_WIDTH = 12
 _STATES_WIDTH = 24
 
-_PEER_STATE_COLOURS = {"joined": Colour.GREEN, "gone": Colour.YELLOW, "no leader": Colour.RED}
+_PEER_STATE_COLOURS: dict[str, Colour] = {
+    GroupEventState.JOINED: Colour.GREEN,
+    GroupEventState.GONE: Colour.YELLOW,
+    GroupEventState.NO_LEADER: Colour.RED,
+}
 """The colours of the states in a group's events. A group's other states are the names of its leaders."""
 
 
@@ -52,13 +61,14 @@ def build_host_events_listing(
         zone: of the times for people; None: of this machine.
         remarks: further remarks beside the list.
     """
-    events = [
-        {**build_event_document(one.event), **({"cluster_host": one.host} if one.host else {})} for one in host_events
+    events: list[HostEventDocument] = [
+        {**build_event_document(one.event), **build_host_field(one.host)} for one in host_events
     ]
+    document: EventsDocument = {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events}
     return OutputListing(
         columns=build_event_columns(zone),
         rows=[replace(one.event, subject=qualify_with_host(one.event.subject, one.host)) for one in host_events],
-        document={"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events},
+        document=document,
         remarks=(*(() if host_events else ("no events",)), *remarks),
     )
 
@@ -117,9 +127,23 @@ def choose_event_colour(event: Event) -> Colour | None:
     return _PEER_STATE_COLOURS.get(event.after) if event.kind is EventKind.PEERS else choose_state_colour(event.after)
 
 
-def build_event_document(event: Event) -> dict[str, Any]:
+def build_event_document(event: Event) -> EventDocument:
     """Return an event as plain data."""
-    return {**asdict(event), "at": format_timestamp(event.at), "kind": event.kind.value}
+    return {
+        "at": format_timestamp(event.at),
+        "kind": event.kind.value,
+        "subject": event.subject,
+        "before": event.before,
+        "after": event.after,
+        "reason": event.reason,
+        "pid": event.pid,
+        "incarnation": event.incarnation,
+        "failed": event.failed,
+        "restarts": event.restarts,
+        "run": event.run,
+        "exit_code": event.exit_code,
+        "duration_s": event.duration_s,
+    }
 
 
 def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[TextSpan, ...]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from datetime import tzinfo
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import (
     ActorView,
@@ -51,6 +51,7 @@ from quaestor_actors.operations.views.listing import (
 from quaestor_actors.operations.views.next_step import describe_next_step, describe_state_reason, list_advice
 from quaestor_actors.operations.views.problems import MAX_PROBLEMS, find_member_problems, wrap_text
 from quaestor_actors.operations.views.status import (
+    build_actor_fields,
     build_agent_document,
     build_member_document,
     choose_summary_state,
@@ -58,6 +59,13 @@ from quaestor_actors.operations.views.status import (
 )
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_state, format_timestamp
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import (
+        ExplainActorDocument,
+        ExplainMemberDocument,
+        HostAnswerFields,
+    )
 
 _LABEL_WIDTH = 12
 MAX_EVENTS = 10
@@ -394,7 +402,7 @@ def _format_output_lines(explanation: MemberExplanation) -> list[Line]:
     return lines if explanation.output else [*lines, (("  none", None),)]
 
 
-def _build_document(explanation: MemberExplanation) -> dict[str, Any]:
+def _build_document(explanation: MemberExplanation) -> ExplainMemberDocument:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": explanation.cluster,
@@ -407,7 +415,7 @@ def _build_document(explanation: MemberExplanation) -> dict[str, Any]:
         "next": None if explanation.member is None else _describe_next_step(explanation, explanation.member),
         "agent": build_agent_document(explanation.agent),
         "members": [build_member_document(each, explanation.now) for each in explanation.members],
-        "supervisor": None if explanation.supervisor is None else _build_supervisor_fields(explanation.supervisor),
+        "supervisor": None if explanation.supervisor is None else build_actor_fields(explanation.supervisor),
         "events": [build_event_document(event) for event in explanation.events[:MAX_EVENTS]],
         "advice": _list_advice(explanation),
         "output": list(explanation.output[-MAX_OUTPUT_LINES:]),
@@ -417,7 +425,7 @@ def _build_document(explanation: MemberExplanation) -> dict[str, Any]:
     }
 
 
-def _build_actor_document(explanation: ActorExplanation) -> dict[str, Any]:
+def _build_actor_document(explanation: ActorExplanation) -> ExplainActorDocument:
     """Return an actor in the shape of the document of a member, whose `supervisor` is the actor itself."""
     return {
         "schemaVersion": SCHEMA_VERSION,
@@ -429,7 +437,7 @@ def _build_actor_document(explanation: ActorExplanation) -> dict[str, Any]:
         "next": _NEXT_STEP_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
         "agent": None,
         "members": [],
-        "supervisor": _build_supervisor_fields(explanation.actor),
+        "supervisor": build_actor_fields(explanation.actor),
         "events": [build_event_document(event) for event in explanation.events],
         "advice": [],
         "output": [],
@@ -438,9 +446,5 @@ def _build_actor_document(explanation: ActorExplanation) -> dict[str, Any]:
     }
 
 
-def _build_host_fields(host: HostView | None) -> dict[str, Any]:
+def _build_host_fields(host: HostView | None) -> HostAnswerFields:
     return {} if host is None else {"cluster_host": host.name, "is_current": host.is_current}
-
-
-def _build_supervisor_fields(actor: ActorView) -> dict[str, Any]:
-    return {name: value for name, value in asdict(actor).items() if name != "since"}

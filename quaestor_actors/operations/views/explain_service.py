@@ -5,15 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import tzinfo
+from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.messages.view import EJECTED, LoadView, describe_error_rate
+from quaestor_actors.actors.messages.view import LoadView, describe_error_rate
 from quaestor_actors.core.event import Event
+from quaestor_actors.core.states import LocationEventState
 from quaestor_actors.operations.views.events import build_event_columns, build_event_document
 from quaestor_actors.operations.views.explain import MAX_EVENTS, format_event_lines, format_labelled_facts
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, OutputListing
 from quaestor_actors.operations.views.registry import RegistryEntry
 from quaestor_actors.operations.views.text import format_optional_timestamp
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import ExplainServiceDocument
 
 MAX_LOCATIONS = 10
 """The maximum number of locations that the screen names."""
@@ -84,11 +89,11 @@ def _describe_location(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> s
         return f"{address} ({entry.owner})"
     load = "" if view.load is None else f", load {view.load:.2f}"
     errors = "" if view.error_rate is None else f", errors {describe_error_rate(view.error_rate)}"
-    state, why = (view.standing, "") if view.ejected_at is None else (EJECTED, f": {view.ejection}")
+    state, why = (view.standing, "") if view.ejected_at is None else (LocationEventState.EJECTED, f": {view.ejection}")
     return f"{address} ({entry.owner}): {state}{load}{errors}{why}"
 
 
-def _build_document(explanation: ServiceExplanation) -> dict[str, object]:
+def _build_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
     """Return a service in the shape of the document of a member."""
     return {
         "schemaVersion": SCHEMA_VERSION,

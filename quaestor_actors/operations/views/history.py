@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, tzinfo
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.verdict import describe_steps
@@ -18,10 +18,12 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Col
 from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state, format_timestamp
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import HistoryDocument
+
 _IN_FORCE = "in force"
 _RESULT_COLOURS: Final = {
     ConfigurationOutcome.TRIAL: Colour.YELLOW,
-    ConfigurationOutcome.CANARY: Colour.YELLOW,
     ConfigurationOutcome.CANARY: Colour.YELLOW,
     ConfigurationOutcome.PAUSED: Colour.RED,
     ConfigurationOutcome.ROLLED_BACK: Colour.RED,
@@ -117,10 +119,11 @@ def build_entry_listing(
     if entry.former is not None:
         title = f"difference to {entry.former}" if difference else f"no line differs from {entry.former}"
         lines += _format_section(title, difference, width)
+    document: HistoryDocument = {**_build_document(cluster, rows), "difference": list(difference)}
     return OutputListing(
         columns=_build_columns(zone),
         rows=rows,
-        document={**_build_document(cluster, rows), "difference": list(difference)},
+        document=document,
         custom_lines=tuple(lines),
     )
 
@@ -167,7 +170,7 @@ def _format_time(at: float, zone: tzinfo | None) -> str:
     return f"{datetime.fromtimestamp(at).astimezone(zone):%Y-%m-%d %H:%M:%S}"
 
 
-def _build_document(cluster: str, rows: Sequence[HistoryRow]) -> dict[str, Any]:
+def _build_document(cluster: str, rows: Sequence[HistoryRow]) -> HistoryDocument:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,

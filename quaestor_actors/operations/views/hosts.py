@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.duration import format_duration
@@ -26,6 +26,9 @@ from quaestor_actors.operations.views.status import (
     find_coordinator,
 )
 from quaestor_actors.operations.views.text import NO_VALUE
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import HostRowDocument, HostsDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,23 +86,24 @@ def _build_listing(
     differences: tuple[str, ...],
     now: float,
 ) -> OutputListing[HostRow]:
+    document: HostsDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": cluster,
+        "host": own,
+        "coordinator": coordinator,
+        "differences": list(differences),
+        "hosts": [_build_row_document(row, now) for row in rows],
+    }
     return OutputListing(
         columns=_build_columns(now),
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "cluster": cluster,
-            "host": own,
-            "coordinator": coordinator,
-            "differences": list(differences),
-            "hosts": [_build_row_document(row, now) for row in rows],
-        },
+        document=document,
         header_lines=differences,
         remarks=() if rows else (f"the cluster {cluster!r} runs on this machine alone",),
     )
 
 
-def _build_row_document(row: HostRow, now: float) -> dict[str, Any]:
+def _build_row_document(row: HostRow, now: float) -> HostRowDocument:
     members = None if row.view.tree is None else [each for each in row.view.tree.members if each.job is None]
     return {
         **build_host_document(row.view, now),

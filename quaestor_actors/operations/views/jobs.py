@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.job.formatting import summarize_run
@@ -11,9 +11,7 @@ from quaestor_actors.operations.views.text import format_clock_time, format_opti
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import JobView
     from quaestor_actors.core.job.record import JobRun
-
-JOB_STATES: Final = frozenset({"running", "idle", "paused"})
-"""The words for the states of a job that differ from those of a service."""
+    from quaestor_actors.operations.documents.status import JobDocument, JobRunDocument
 
 
 def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
@@ -29,7 +27,7 @@ def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
     ]
 
 
-def build_job_document(job: JobView | None) -> dict[str, Any] | None:
+def build_job_document(job: JobView | None) -> JobDocument | None:
     """Return a job as plain data; None for a service."""
     if job is None:
         return None
@@ -44,7 +42,7 @@ def build_job_document(job: JobView | None) -> dict[str, Any] | None:
     }
 
 
-def _build_run_document(run: JobRun) -> dict[str, Any]:
+def _build_run_document(run: JobRun) -> JobRunDocument:
     return {
         "number": run.number,
         "outcome": run.outcome,

@@ -11,9 +11,19 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum, StrEnum
-from typing import Any, Generic, TypeVar, assert_never
+from typing import TYPE_CHECKING, Generic, TypeVar, assert_never
 
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    DisplayState,
+    HealthCheckStatus,
+    HostPresence,
+    JobDisplayState,
+    LocationEventState,
+    MemberState,
+)
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
     NO_VALUE,
@@ -24,6 +34,9 @@ from quaestor_actors.operations.views.text import (
     measure_width,
     truncate,
 )
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import HostField
 
 Row = TypeVar("Row")
 
@@ -117,8 +130,8 @@ class OutputListing(Generic[Row]):
 
     columns: Sequence[Column[Row]]
     rows: Sequence[Row]
-    document: Mapping[str, Any] | Callable[[], Mapping[str, Any]]
-    """The whole content as plain data for JSON and YAML, or a function that builds it if that is slow."""
+    document: Mapping[str, object] | Callable[[], Mapping[str, object]]
+    """The content for JSON and YAML, of a type in `operations.documents`, or a function that builds it on demand."""
     header_lines: tuple[str, ...] = ()
     """The lines above the table, in the formats for people."""
     custom_lines: tuple[tuple[TextSpan, ...], ...] | None = None
@@ -127,14 +140,26 @@ class OutputListing(Generic[Row]):
     """The remarks that are printed on standard error, in the formats for people."""
 
 
-def resolve_document(listing: OutputListing[Any]) -> Mapping[str, Any]:
+def build_host_field(host: str) -> HostField:
+    """Return the field that names the host of an entry; no field if the name is empty, as on a single host."""
+    return {"cluster_host": host} if host else {}
+
+
+def resolve_document(listing: OutputListing[Row]) -> Mapping[str, object]:
     """Return everything in a list as plain data."""
     return listing.document() if callable(listing.document) else listing.document
 
 
-_SERVING_STATES = frozenset({"serving", "running", "succeeded", "SERVING", "here", "joined", "restored"})
-_FAILED_STATES = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost", "missed", "ejected"})
-_INACTIVE_STATES = frozenset({"stopped", "done", "idle", "paused"})
+# The outcomes of a job's runs are text here, as only some commands load `JobRunOutcome`.
+_SERVING_STATES = frozenset(
+    {MemberState.SERVING, ActorState.RUNNING, JobDisplayState.RUNNING, HostPresence.HERE, HostPresence.JOINED}
+    | {LocationEventState.RESTORED, HealthCheckStatus.SERVING, "succeeded"}
+)
+_FAILED_STATES = frozenset(
+    {MemberState.FAILED, DisplayState.EJECTED, ActorState.CRASHED, AgentPhase.GAVE_UP, HostPresence.LOST}
+    | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed"}
+)
+_INACTIVE_STATES = frozenset({MemberState.STOPPED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED})
 
 
 def choose_state_colour(state: str) -> Colour | None:
@@ -168,7 +193,7 @@ def build_since_column(since: Callable[[Row], float | None], now: float, *, tier
 
 
 def render_listing(
-    listing: OutputListing[Any],
+    listing: OutputListing[Row],
     form: OutputFormat,
     *,
     width: int | None = None,
@@ -200,7 +225,7 @@ def render_listing(
             assert_never(form)
 
 
-def _render_table_or_lines(listing: OutputListing[Any], *, width: int | None, has_colours: bool) -> list[str]:
+def _render_table_or_lines(listing: OutputListing[Row], *, width: int | None, has_colours: bool) -> list[str]:
     if listing.custom_lines is None:
         body = render_table(listing.columns, listing.rows, width=width, has_colours=has_colours)
     else:
@@ -208,12 +233,12 @@ def _render_table_or_lines(listing: OutputListing[Any], *, width: int | None, ha
     return _prepend_header(listing, body, width=width)
 
 
-def _prepend_header(listing: OutputListing[Any], body: list[str], *, width: int | None) -> list[str]:
+def _prepend_header(listing: OutputListing[Row], body: list[str], *, width: int | None) -> list[str]:
     head = [render_line(((line, None),), width=width, has_colours=False) for line in listing.header_lines]
     return [*head, *([""] if head and body else []), *body]
 
 
-def _render_yaml(listing: OutputListing[Any], *, is_one_of_many: bool) -> str:
+def _render_yaml(listing: OutputListing[Row], *, is_one_of_many: bool) -> str:
     # Only this form needs the library.
     import yaml
 
@@ -236,7 +261,7 @@ def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: b
 
 
 def render_table(
-    columns: Sequence[Column[Any]], rows: Sequence[Any], *, width: int | None, has_colours: bool
+    columns: Sequence[Column[Row]], rows: Sequence[Row], *, width: int | None, has_colours: bool
 ) -> list[str]:
     """Return the header and a line for each row, none of them longer than the width; nothing without rows."""
     informative_columns = [
@@ -258,7 +283,7 @@ def render_table(
     )
 
 
-def _measure_key_prefix(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> int:
+def _measure_key_prefix(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
     """Return the width of the longest key prefix; 0 if no column has one."""
     texts = (
         escape_unprintable(column.key_prefix(row))
@@ -270,7 +295,7 @@ def _measure_key_prefix(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> 
 
 
 def _select_column_indexes(
-    columns: Sequence[Column[Any]], natural: Sequence[int], prefix_width: int, width: int | None
+    columns: Sequence[Column[Row]], natural: Sequence[int], prefix_width: int, width: int | None
 ) -> list[int]:
     """Return the indexes of the columns to show: those of the largest tier that leaves enough space."""
     for preferred_width in PREFERRED_PREFIX_WIDTHS:
@@ -282,13 +307,13 @@ def _select_column_indexes(
     return [at for at, column in enumerate(columns) if column.tier is TableTier.MINI]
 
 
-def render_wide_table(columns: Sequence[Column[Any]], rows: Sequence[Any], *, has_colours: bool) -> list[str]:
+def render_wide_table(columns: Sequence[Column[Row]], rows: Sequence[Row], *, has_colours: bool) -> list[str]:
     """Return the header and a line for each row, with all columns and nothing cut; nothing without rows."""
     cells = _build_cells(columns, rows, in_terminal=False)
     return _render_rows(columns, rows, cells, _compute_natural_widths(cells), has_colours=has_colours)
 
 
-def render_tsv(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> list[str]:
+def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]:
     r"""Return the header and a line for each row, all columns, tab-separated; `\` escapes unprintable characters."""
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
@@ -302,7 +327,7 @@ def _apply_colour(text: str, colour: Colour | None) -> str:
     return text if colour is None or not text else f"\x1b[{colour.value}m{text}\x1b[0m"
 
 
-def _build_cells(columns: Sequence[Column[Any]], rows: Sequence[Any], *, in_terminal: bool) -> list[tuple[str, ...]]:
+def _build_cells(columns: Sequence[Column[Row]], rows: Sequence[Row], *, in_terminal: bool) -> list[tuple[str, ...]]:
     """Return the header and all rows as text."""
     header = tuple(column.title for column in columns)
     texts = [column.terminal_text if in_terminal and column.terminal_text else column.text for column in columns]
@@ -314,14 +339,14 @@ def _compute_natural_widths(cells: Sequence[Sequence[str]]) -> list[int]:
 
 
 def _compute_min_width(
-    columns: Sequence[Column[Any]], natural: Sequence[int], indexes: Sequence[int], flexible_width: int
+    columns: Sequence[Column[Row]], natural: Sequence[int], indexes: Sequence[int], flexible_width: int
 ) -> int:
     """Return the total width of the columns at these indexes, with the flexible column at its minimum."""
     least = (min(natural[at], flexible_width) if columns[at].is_flexible else natural[at] for at in indexes)
     return sum(least) + COLUMN_GAP * (len(indexes) - 1)
 
 
-def _fit_column_widths(columns: Sequence[Column[Any]], natural: Sequence[int], width: int | None) -> list[int]:
+def _fit_column_widths(columns: Sequence[Column[Row]], natural: Sequence[int], width: int | None) -> list[int]:
     """Return the widths of the columns. The flexible column shrinks first, then the rightmost ones."""
     if width is None:
         return list(natural)
@@ -335,8 +360,8 @@ def _fit_column_widths(columns: Sequence[Column[Any]], natural: Sequence[int], w
 
 
 def _render_rows(
-    columns: Sequence[Column[Any]],
-    rows: Sequence[Any],
+    columns: Sequence[Column[Row]],
+    rows: Sequence[Row],
     cells: Sequence[Sequence[str]],
     widths: Sequence[int],
     *,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from textwrap import wrap
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView, TreeView
 from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_digests
@@ -15,9 +15,12 @@ from quaestor_actors.core.states import (
     MemberState,
     PlanVerb,
 )
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, resolve_document
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import ActionDocument, ActionFields, PlanDocument, PlanHostField
 
 _COLUMNS: tuple[Column[PlanAction], ...] = (
     Column(title="ACTION", text=lambda one: one.verb),
@@ -77,23 +80,13 @@ def build_plan_listing(
         host: the host that would make the changes, if there are several to show.
     """
     rows = add_host_to_subjects((*plan.actions, *unfinished_actions), host)
-    place = {"host": host} if host else {}
     step_lines = list_steps(plan, host) if plan.actions else [describe_empty_plan(file, unfinished_actions)]
     if plan.actions and not host:
         step_lines.append(f"digest: {compute_plan_digest(plan)}")
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "cluster": cluster,
-            "actions": [
-                {**_build_action_document(action), **place, **_build_action_details(action)} for action in plan.actions
-            ],
-            "steps": [{"step": number, "text": text, **place} for number, text in enumerate(plan.steps, 1)],
-            "digest": compute_plan_digest(plan),
-            "under_way": [_build_action_document(action) for action in unfinished_actions],
-        },
+        document=_build_document({host: plan}, cluster, compute_plan_digest(plan), unfinished_actions),
         # Lines without a header: scripts and people rely on this form.
         custom_lines=tuple(
             ((line, None),)
@@ -113,17 +106,12 @@ def build_host_plans_listing(
     each = [
         build_plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()
     ]
-    documents = [resolve_document(one) for one in each]
     digest = join_digests(plans.values())
     has_actions = any(plan.actions for plan in plans.values())
     return replace(
         each[0],
         rows=tuple(row for one in each for row in one.rows),
-        document={
-            **documents[0],
-            **{name: [entry for one in documents for entry in one[name]] for name in ("actions", "steps")},
-            "digest": digest,
-        },
+        document=_build_document(plans, cluster, digest),
         custom_lines=tuple(line for one in each for line in one.custom_lines or ()),
         remarks=(*(remark for one in each for remark in one.remarks), *((f"digest: {digest}",) if has_actions else ())),
     )
@@ -152,14 +140,42 @@ def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -
     return f"{file}: nothing would change"
 
 
-def _build_action_document(action: PlanAction) -> dict[str, Any]:
-    return {"action": action.verb, "subject": action.subject, "reason": action.detail}
-
-
-def _build_action_details(action: PlanAction) -> dict[str, Any]:
+def _build_document(
+    plans: Mapping[str, ChangePlan], cluster: str, digest: str, unfinished_actions: Iterable[PlanAction] = ()
+) -> PlanDocument:
     return {
-        "changes": [{"key": key, "before": before, "after": after} for key, before, after in action.changes],
-        "step": action.step,
-        "effect": action.effect,
-        "has_gap": action.has_gap,
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": cluster,
+        "actions": build_action_documents(plans),
+        "steps": [
+            {"step": number, "text": text, **_build_host_field(host)}
+            for host, plan in plans.items()
+            for number, text in enumerate(plan.steps, 1)
+        ],
+        "digest": digest,
+        "under_way": [_build_action_fields(action) for action in unfinished_actions],
     }
+
+
+def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[ActionDocument]:
+    """Return the actions of the hosts' plans as plain data."""
+    return [
+        {
+            **_build_action_fields(action),
+            **_build_host_field(host),
+            "changes": [{"key": key, "before": before, "after": after} for key, before, after in action.changes],
+            "step": action.step,
+            "effect": action.effect,
+            "has_gap": action.has_gap,
+        }
+        for host, plan in plans.items()
+        for action in plan.actions
+    ]
+
+
+def _build_host_field(host: str) -> PlanHostField:
+    return {"host": host} if host else {}
+
+
+def _build_action_fields(action: PlanAction) -> ActionFields:
+    return {"action": action.verb, "subject": action.subject, "reason": action.detail}

@@ -26,7 +26,7 @@ MAX_PROBLEMS = 3
 
 _LABEL_WIDTH = 10
 _GIVEN_UP_STATES = frozenset({MemberState.FAILED, MemberState.STOPPED})
-_UP_STATES = frozenset({"serving"})
+_UP_STATES = frozenset({MemberState.SERVING})
 _JOB_KIND = "job"
 _NUMBERS = re.compile(r"\d+")
 """The pattern of numbers such as ports and pids, which differ among members that fail for one reason."""

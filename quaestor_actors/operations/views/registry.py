@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
@@ -19,6 +19,15 @@ from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import NO_LEASE, KeyValue
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier
 from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import (
+        LeaseDocument,
+        RegistrationDocument,
+        RegistrationFields,
+        RegistryChangeDocument,
+        RegistryListDocument,
+    )
 
 UNKNOWN_OWNER = "unknown"
 """The owner of an entry without a lease, or under a lease without a record."""
@@ -265,25 +274,29 @@ def _format_lease(lease: RemainingLease | None, *, is_known: bool) -> str:
     return left if lease.ttl_s is None else f"{left} of {lease.ttl_s:g}s"
 
 
-def _build_document(contents: RegistryContents, healths: Mapping[Location, LocationHealth]) -> dict[str, Any]:
+def _build_document(contents: RegistryContents, healths: Mapping[Location, LocationHealth]) -> RegistryListDocument:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "source": contents.source,
         "has_leases": contents.has_leases,
         "registrations": [
-            {
-                **_build_entry_fields(entry),
-                "lease": _build_lease_fields(entry.lease),
-                **_build_health_fields(healths.get(entry.location)),
-            }
-            for entry in contents.entries
+            _build_registration_document(entry, healths.get(entry.location)) for entry in contents.entries
         ],
         "strangers": list(contents.foreign_keys),
     }
 
 
-def _build_entry_fields(entry: RegistryEntry) -> dict[str, Any]:
-    location = entry.location
+def _build_registration_document(entry: RegistryEntry, health: LocationHealth | None) -> RegistrationDocument:
+    return {
+        **_build_entry_fields(entry),
+        "lease": _build_lease_document(entry.lease),
+        "health": None if health is None else health.state.value,
+        "health_reason": None if health is None else health.reason,
+    }
+
+
+def _build_entry_fields(entry: RegistryEntry) -> RegistrationFields:
+    location, record = entry.location, entry.record
     return {
         "key": entry.key,
         "scope": location.scope,
@@ -292,17 +305,11 @@ def _build_entry_fields(entry: RegistryEntry) -> dict[str, Any]:
         "port": location.port,
         "use_tls": location.use_tls,
         "owner": entry.owner,
-        "owner_record": None if entry.record is None else asdict(entry.record),
+        "owner_record": None if record is None else {"cluster": record.cluster, "host": record.host, "pid": record.pid},
     }
 
 
-def _build_health_fields(health: LocationHealth | None) -> dict[str, str | None]:
-    if health is None:
-        return {"health": None, "health_reason": None}
-    return {"health": health.state.value, "health_reason": health.reason}
-
-
-def _build_lease_fields(lease: RemainingLease | None) -> dict[str, Any] | None:
+def _build_lease_document(lease: RemainingLease | None) -> LeaseDocument | None:
     if lease is None:
         return None
     # etcdctl writes leases in this form, too.
@@ -323,15 +330,13 @@ def format_change(change: EntryChange, at: datetime) -> str:
 
 def format_change_as_json(change: EntryChange, at: datetime) -> str:
     """Return a change as one line of JSON."""
-    time = at.isoformat(timespec="milliseconds")
-    return json.dumps(
-        {
-            "schemaVersion": SCHEMA_VERSION,
-            "time": time,
-            "change": change.kind.value,
-            **_build_entry_fields(change.entry),
-        }
-    )
+    document: RegistryChangeDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "time": at.isoformat(timespec="milliseconds"),
+        "change": change.kind.value,
+        **_build_entry_fields(change.entry),
+    }
+    return json.dumps(document)
 
 
 def format_location(location: Location) -> str:

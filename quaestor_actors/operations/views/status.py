@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.actors.messages.view import (
     UNKNOWN,
@@ -40,7 +40,9 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
+    DisplayState,
     HostPresence,
+    JobDisplayState,
     MemberState,
     StoreConnectionState,
 )
@@ -66,6 +68,22 @@ from quaestor_actors.operations.views.text import (
     format_timestamp,
 )
 
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import (
+        ActorFields,
+        AgentDocument,
+        CoordinationDocument,
+        HostActorDocument,
+        HostAgentDocument,
+        HostDocument,
+        HostMemberDocument,
+        MemberDocument,
+        RegistryDocument,
+        SinceFields,
+        StatusHostDocument,
+        TreeDocument,
+    )
+
 IN_MEMORY_STORE = "memory"
 """The store of a registry that no other machine shares."""
 
@@ -75,8 +93,6 @@ NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be m
 
 NOTABLE_ERROR_RATE = 0.001
 """The error rate from which a table gets a column for error rates."""
-
-_MEMBER_FIELD_NAMES = tuple(each.name for each in fields(MemberView))
 
 APPLY_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
 
@@ -296,7 +312,7 @@ def build_errors_column(error_rate: Callable[[Row], float | None]) -> Column[Row
 
 def choose_summary_state(member: MemberView) -> str:
     """Return the state under which a summary counts a member: `done` for one that has completed."""
-    return "done" if member.completed and member.job is None else member.display_state
+    return DisplayState.DONE.value if member.completed and member.job is None else member.display_state
 
 
 def _describe_reason(member: MemberView, agents: Iterable[AgentView]) -> str:
@@ -408,9 +424,9 @@ def describe_killed_launcher(launch_command: str) -> str:
 def summarise_members(states: Iterable[str]) -> str:
     """Return how many members serve, and how many are in each other state: `3/5 members serving, 2 stopped`."""
     counts = Counter(states)
-    of_jobs = {state: counts.pop(state) for state in sorted(jobs.JOB_STATES & counts.keys())}
+    of_jobs = {state: counts.pop(state) for state in sorted(counts.keys() & {*JobDisplayState})}
     total = counts.total()
-    serving = counts.pop("serving", 0)
+    serving = counts.pop(MemberState.SERVING, 0)
     others = "".join(f", {count} {format_state(state)}" for state, count in sorted(counts.items()))
     parts = [f"{serving}/{total} members serving{others}"] if total or not of_jobs else []
     parts += [f"{count} {'job' if count == 1 else 'jobs'} {state}" for state, count in of_jobs.items()]
@@ -599,39 +615,37 @@ def _join_names(names: Sequence[str]) -> str:
 # Everything as plain data, for JSON and YAML. Within a schema version fields are only added.
 
 
-def build_cluster_document(status: ClusterStatus) -> dict[str, Any]:
+def build_cluster_document(status: ClusterStatus) -> TreeDocument:
     """Return the whole status as plain data; of several hosts in the same shape, with the host of each part."""
     return _build_multi_host_document(status) if status.hosts else _build_single_host_document(status)
 
 
-def _build_single_host_document(status: ClusterStatus) -> dict[str, Any]:
+def _build_single_host_document(status: ClusterStatus) -> TreeDocument:
     tree, now = status.tree, status.now
-    return {
+    document: TreeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": tree.cluster,
         "launcher_pid": status.launcher_pid,
         "balancer_address": tree.balancer_address,
-        "registry": None if tree.registry is None else _with_times(asdict(tree.registry), now),
+        "registry": None if tree.registry is None else _build_registry_document(tree.registry, now),
         "members": [build_member_document(member, now) for member in sort_members(tree)],
         "agents": [build_agent_document(agent) for agent in tree.agents],
-        "actors": [_with_times(asdict(actor), now) for actor in tree.actors],
+        "actors": [{**build_actor_fields(actor), **_build_since_fields(actor.since, now)} for actor in tree.actors],
         "change": build_change_document(tree.change),
         "refused": list(status.config_errors),
-        **_build_coordination_document(tree.coordination),
     }
+    if tree.coordination is not None:
+        document["coordination"] = _build_coordination_document(tree.coordination)
+    return document
 
 
-def _build_multi_host_document(status: ClusterStatus) -> dict[str, Any]:
+def _build_multi_host_document(status: ClusterStatus) -> TreeDocument:
     documents = {
         host.name: _build_single_host_document(ClusterStatus(tree=host.tree, launcher_pid=None, now=status.now))
         for host in status.hosts
         if host.tree is not None
     }
-
-    def collect_from_all_hosts(kind: str) -> list[dict[str, Any]]:
-        return [{**each, "cluster_host": name} for name, document in documents.items() for each in document[kind]]
-
-    hosts = [
+    hosts: list[StatusHostDocument] = [
         {
             **build_host_document(host, status.now),
             "balancer_address": documents[host.name]["balancer_address"] if host.name in documents else None,
@@ -640,7 +654,7 @@ def _build_multi_host_document(status: ClusterStatus) -> dict[str, Any]:
         }
         for host in status.hosts
     ]
-    members = [
+    members: list[HostMemberDocument] = [
         {
             **build_member_document(one.member, status.now),
             "cluster_host": one.host.name,
@@ -648,8 +662,14 @@ def _build_multi_host_document(status: ClusterStatus) -> dict[str, Any]:
         }
         for one in list_host_members(status.hosts)
     ]
+    agents: list[HostAgentDocument] = [
+        {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["agents"]
+    ]
+    actors: list[HostActorDocument] = [
+        {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["actors"]
+    ]
     own = _build_single_host_document(status)
-    return {
+    document: TreeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": own["cluster"],
         "host": status.own_host,
@@ -660,22 +680,23 @@ def _build_multi_host_document(status: ClusterStatus) -> dict[str, Any]:
         "balancer_address": own["balancer_address"],
         "registry": own["registry"],
         "members": members,
-        "agents": collect_from_all_hosts("agents"),
-        "actors": collect_from_all_hosts("actors"),
+        "agents": agents,
+        "actors": actors,
         "change": own["change"],
         "refused": own["refused"],
-        **_build_coordination_document(_select_coordination_view(status)),
     }
+    if (coordination := _select_coordination_view(status)) is not None:
+        document["coordination"] = _build_coordination_document(coordination)
+    return document
 
 
-def build_host_document(host: HostView, now: float) -> dict[str, Any]:
+def build_host_document(host: HostView, now: float) -> HostDocument:
     """Return a host as plain data, without its tree."""
     return {
         "name": host.name,
         "address": host.address,
         "state": host.state,
-        "since": format_timestamp(host.since),
-        "for_s": round(max(0.0, now - host.since), 3),
+        **_build_since_fields(host.since, now),
         "reason": host.reason,
         "is_current": host.is_current,
         "answered": None if host.tree_at is None else format_timestamp(host.tree_at),
@@ -685,34 +706,101 @@ def build_host_document(host: HostView, now: float) -> dict[str, Any]:
     }
 
 
-def build_member_document(member: MemberView, now: float) -> dict[str, Any]:
+def build_member_document(member: MemberView, now: float) -> MemberDocument:
     """Return a member as plain data."""
-    times = {
+    return {
+        "member": member.member,
+        "state": member.state,
+        "reason": member.reason,
+        "pid": member.pid,
+        "host": member.host,
+        "port": member.port,
+        "restarts": member.restarts,
+        "incarnation": member.incarnation,
+        "failures": member.failures,
+        "failed_starts": member.failed_starts,
+        "failed_checks": member.failed_checks,
+        "check": member.check,
         "deadline": format_optional_timestamp(member.deadline),
         "recycle_at": format_optional_timestamp(member.recycle_at),
+        "due": member.due,
+        "drained": member.drained,
+        "awaits_idle": member.awaits_idle,
+        "completed": member.completed,
         "failed_at": format_optional_timestamp(member.failed_at),
+        "last_failure": member.last_failure,
         "failing_since": format_optional_timestamp(member.failing_since),
+        "beside": member.beside,
+        "is_changed": member.is_changed,
+        "job": jobs.build_job_document(member.job),
+        "error_rate": member.error_rate,
         "ejected_at": format_optional_timestamp(member.ejected_at),
+        "ejection": member.ejection,
+        **_build_since_fields(member.since, now),
+        "has_failed_lately": has_failed_recently(member, now),
     }
-    # Like `asdict`, which takes ten times as long because it searches the values for dataclasses.
-    values = {name: getattr(member, name) for name in _MEMBER_FIELD_NAMES}
-    values["job"] = jobs.build_job_document(member.job)
-    return {**_with_times(values, now), **times, "has_failed_lately": has_failed_recently(member, now)}
 
 
-def build_agent_document(agent: AgentView) -> dict[str, Any]:
+def build_agent_document(agent: AgentView) -> AgentDocument:
     """Return an agent as plain data."""
     return {
-        **{name: value for name, value in asdict(agent).items() if name != "is_one_off"},
+        "agent": agent.agent,
+        "phase": agent.phase,
+        "reason": agent.reason,
+        "waits_for": agent.waits_for,
+        "startup_retries": agent.startup_retries,
+        "restart_limit": agent.restart_limit,
+        "restart_period_s": agent.restart_period_s,
         "recent_restarts": [format_timestamp(at) for at in agent.recent_restarts],
+        "to_replace": agent.to_replace,
+        "aborted": agent.aborted,
+        "rolling_restarts": agent.rolling_restarts,
+        "affected": agent.affected,
+        "changed": agent.changed,
         "settles_at": format_optional_timestamp(agent.settles_at),
     }
 
 
-def _build_coordination_document(view: CoordinationView | None) -> dict[str, Any]:
-    return {} if view is None else {"coordination": {**asdict(view), "since": format_timestamp(view.since)}}
+def build_actor_fields(actor: ActorView) -> ActorFields:
+    """Return an actor as plain data, without its times."""
+    return {
+        "name": actor.name,
+        "parent": actor.parent,
+        "state": actor.state,
+        "reason": actor.reason,
+        "pid": actor.pid,
+        "restarts": actor.restarts,
+    }
 
 
-def _with_times(document: dict[str, Any], now: float) -> dict[str, Any]:
-    since = document.pop("since")
-    return {**document, "since": format_timestamp(since), "for_s": round(max(0.0, now - since), 3)}
+def _build_registry_document(registry: RegistryView, now: float) -> RegistryDocument:
+    return {
+        "store": registry.store,
+        "state": registry.state,
+        "reason": registry.reason,
+        "locations": registry.locations,
+        "registered": registry.registered,
+        "size_bytes": registry.size_bytes,
+        "used_bytes": registry.used_bytes,
+        "quota_bytes": registry.quota_bytes,
+        "has_alarm": registry.has_alarm,
+        "space_warning": registry.space_warning,
+        **_build_since_fields(registry.since, now),
+    }
+
+
+def _build_coordination_document(view: CoordinationView) -> CoordinationDocument:
+    return {
+        "host": view.host,
+        "coordinator": view.coordinator,
+        "hosts": view.hosts,
+        "places": [{"member": each.member, "host": each.host, "claimed_by": each.claimed_by} for each in view.places],
+        "since": format_timestamp(view.since),
+        "trouble": view.trouble,
+        "unlisted": view.unlisted,
+        "withheld": view.withheld,
+    }
+
+
+def _build_since_fields(since: float, now: float) -> SinceFields:
+    return {"since": format_timestamp(since), "for_s": round(max(0.0, now - since), 3)}

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView, map_loads_to_members
 from quaestor_actors.adapters.members.session_usage import SessionUsage
+from quaestor_actors.core.states import DisplayState, JobDisplayState, MemberState
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.listing import Column, OutputListing, TableTier, resolve_document
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableTier
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
+    build_cluster_document,
     build_errors_column,
     build_member_since_column,
     build_member_state_column,
@@ -24,9 +26,14 @@ from quaestor_actors.operations.views.status import (
 )
 from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number
 
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.status import TopDocument, TopMemberDocument
+
 _STATES_WORST_FIRST = (
-    *("failed", "unknown", "backing_off", "degraded", "ejected", "starting", "pending", "draining", "stopping"),
-    *("drained", "stopped", "paused", "serving", "running", "idle", "done"),
+    *(MemberState.FAILED, DisplayState.UNKNOWN, MemberState.BACKING_OFF, MemberState.DEGRADED, DisplayState.EJECTED),
+    *(MemberState.STARTING, MemberState.PENDING, MemberState.DRAINING, MemberState.STOPPING, MemberState.DRAINED),
+    *(MemberState.STOPPED, JobDisplayState.PAUSED, MemberState.SERVING, JobDisplayState.RUNNING, JobDisplayState.IDLE),
+    DisplayState.DONE,
 )
 _UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
 _DECIMAL_BELOW = 10
@@ -93,7 +100,7 @@ def build_top_listing(
     return OutputListing(
         columns=_build_columns(status.now),
         rows=sorted(rows, key=_SORT_KEYS[order]),
-        document=lambda: _build_document(resolve_document(summary), rows, measurements),
+        document=lambda: _build_document(status, rows, measurements.machine),
         header_lines=(*summary.header_lines, _format_machine_line(measurements.machine, rows), *measurements.errors),
     )
 
@@ -101,41 +108,26 @@ def build_top_listing(
 def _build_rows(status: ClusterStatus, measurements: TopMeasurements) -> list[TopRow]:
     trees = {host.name: host.tree for host in status.hosts if host.tree is not None} or {"": status.tree}
     loads = {host: map_loads_to_members(tree.members, status.loads.get(host, ())) for host, tree in trees.items()}
-    if status.hosts:
-        return [
-            TopRow(
-                member=one.member,
-                host=one.host.name,
-                state=one.state,
-                since=one.since,
-                reason=one.reason,
-                **_build_usage_fields(one.member, measurements.usages if one.host.name == status.own_host else {}),
-                load=loads[one.host.name].get(one.member.member),
-                has_failed_recently=has_failed_recently(one.member, status.now),
-            )
-            for one in list_host_members(status.hosts)
-        ]
-    return [
-        TopRow(
+
+    def build_row(member: MemberView, host: str, state: str, since: float, reason: str) -> TopRow:
+        is_local = not status.hosts or host == status.own_host
+        usage = measurements.usages.get(member.pid) if is_local and member.pid is not None else None
+        return TopRow(
             member=member,
-            host="",
-            state=member.state,
-            since=member.since,
-            reason=member.ejection or member.reason,
-            **_build_usage_fields(member, measurements.usages),
-            load=loads[""].get(member.member),
+            host=host,
+            state=state,
+            since=since,
+            reason=reason,
+            cpu_percent=None if usage is None else usage.cpu_percent,
+            memory_bytes=None if usage is None else usage.memory_bytes,
+            load=loads[host].get(member.member),
             has_failed_recently=has_failed_recently(member, status.now),
         )
-        for member in sort_members(status.tree)
-    ]
 
-
-def _build_usage_fields(member: MemberView, usages: Mapping[int, SessionUsage]) -> dict[str, Any]:
-    usage = None if member.pid is None else usages.get(member.pid)
-    return {
-        "cpu_percent": None if usage is None else usage.cpu_percent,
-        "memory_bytes": None if usage is None else usage.memory_bytes,
-    }
+    if status.hosts:
+        members = list_host_members(status.hosts)
+        return [build_row(one.member, one.host.name, one.state, one.since, one.reason) for one in members]
+    return [build_row(one, "", one.state, one.since, one.ejection or one.reason) for one in sort_members(status.tree)]
 
 
 def _rank_worst_first(row: TopRow) -> tuple[int, bool, float]:
@@ -144,7 +136,7 @@ def _rank_worst_first(row: TopRow) -> tuple[int, bool, float]:
     return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_SORT_STEP)
 
 
-_SORT_KEYS: Mapping[SortBy, Callable[[TopRow], Any]] = {
+_SORT_KEYS: Mapping[SortBy, Callable[[TopRow], float | tuple[int, bool, float]]] = {
     SortBy.WRONG: _rank_worst_first,
     SortBy.CPU: lambda row: -(row.cpu_percent or 0.0),
     SortBy.MEMORY: lambda row: -(row.memory_bytes or 0),
@@ -202,13 +194,22 @@ def _format_machine_line(machine: MachineLoad, rows: list[TopRow]) -> str:
     return f"{here}: load {machine.load_average:.2f} on {cpus}{memory}; members: {members_cpu}{members_memory}"
 
 
-def _build_document(status: Mapping[str, Any], rows: list[TopRow], measurements: TopMeasurements) -> dict[str, Any]:
+def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineLoad) -> TopDocument:
     # The document of the status has the same members in the same order.
-    members = [
+    document = build_cluster_document(status)
+    members: list[TopMemberDocument] = [
         {**member, "cpu_percent": _limit_precision(row.cpu_percent), "memory_bytes": row.memory_bytes, "load": row.load}
-        for member, row in zip(status["members"], rows, strict=True)
+        for member, row in zip(document["members"], rows, strict=True)
     ]
-    return {**status, "members": members, "machine": asdict(measurements.machine)}
+    return {
+        **document,
+        "members": members,
+        "machine": {
+            "load_average": machine.load_average,
+            "processors": machine.processors,
+            "memory_percent": machine.memory_percent,
+        },
+    }
 
 
 def _limit_precision(value: float | None) -> float | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from functools import partial
 
 from quaestor_actors.actors.messages.view import UNKNOWN, ActorView, HostView, MemberView, TreeView
@@ -21,13 +22,29 @@ from quaestor_actors.operations.views.status import ClusterStatus, build_cluster
 from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state
 
 
+class TreeNodeKind(StrEnum):
+    """What a node of the tree stands for."""
+
+    HOST = "host"
+    LAUNCHER = "launcher"
+    ACTOR = "actor"
+    MEMBER = "member"
+
+
+class LauncherState(StrEnum):
+    """The state of the launcher in the tree, which keeps running without it."""
+
+    RUNNING = "running"
+    KILLED = "killed"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeNode:
     """One node of the tree: a host, or a process on it."""
 
     connectors: str = ""
     """The box-drawing characters that connect the node to its parent."""
-    kind: str
+    kind: TreeNodeKind
     name: str
     parent: str = ""
     state: str
@@ -70,7 +87,7 @@ def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
 def _build_host_node(host: HostView, now: float) -> TreeNode:
     last = "" if host.is_current or host.tree_at is None else f"as of {format_duration(now - host.tree_at)} ago"
     return TreeNode(
-        kind="host",
+        kind=TreeNodeKind.HOST,
         name=host.name,
         state=host.state,
         since=host.since,
@@ -80,8 +97,8 @@ def _build_host_node(host: HostView, now: float) -> TreeNode:
 
 
 def _build_launcher_node(status: ClusterStatus) -> TreeNode:
-    state = "killed" if status.launcher_pid is None else "running"
-    return TreeNode(kind="launcher", name="launcher", state=state, pid=status.launcher_pid)
+    state = LauncherState.KILLED if status.launcher_pid is None else LauncherState.RUNNING
+    return TreeNode(kind=TreeNodeKind.LAUNCHER, name="launcher", state=state.value, pid=status.launcher_pid)
 
 
 def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
@@ -105,7 +122,7 @@ def _iter_branch_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last
 def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
     return TreeNode(
         connectors=connectors,
-        kind="actor",
+        kind=TreeNodeKind.ACTOR,
         name=actor.name,
         parent=actor.parent or "launcher",
         state=actor.state,
@@ -119,7 +136,7 @@ def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
 def _build_member_node(member: MemberView, connectors: str, parent: str) -> TreeNode:
     return TreeNode(
         connectors=connectors,
-        kind="member",
+        kind=TreeNodeKind.MEMBER,
         name=member.member,
         parent=parent,
         state=member.display_state,
@@ -136,7 +153,7 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
     pid = "" if node.pid is None else f"pid {node.pid}"
     if node.since is None:
         return ("launcher  ", None), (pid or "was killed", None)
-    if node.kind == "host":
+    if node.kind is TreeNodeKind.HOST:
         why = f": {node.reason}" if node.reason else ""
         return (
             (f"{node.name}  ", None),
@@ -148,9 +165,9 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
         pid,
         "" if node.port is None else f"port {node.port}",
         # `quaestor status` shows the restarts of members.
-        f"{node.restarts} restarts" if node.kind == "actor" and node.restarts else "",
+        f"{node.restarts} restarts" if node.kind is TreeNodeKind.ACTOR and node.restarts else "",
     ]
-    end = " (process)" if node.kind == "member" else ""
+    end = " (process)" if node.kind is TreeNodeKind.MEMBER else ""
     return (
         (f"{node.connectors}{node.name}  ", None),
         (format_state(node.state), colour),
@@ -163,7 +180,7 @@ def _build_columns(now: float, *, has_hosts: bool) -> tuple[Column[TreeNode], ..
     return (
         Column(title="NAME", text=lambda one: one.connectors + one.name, exact_text=lambda one: one.name),
         *host,
-        Column(title="KIND", text=lambda one: one.kind),
+        Column(title="KIND", text=lambda one: one.kind.value),
         Column(title="PARENT", text=lambda one: one.parent or NO_VALUE, tier=TableTier.WIDE),
         build_state_column(lambda one: one.state),
         build_since_column(lambda one: one.since, now, tier=TableTier.MINI),

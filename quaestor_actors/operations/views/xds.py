@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
-from typing import Any
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import RejectionView, XdsClientView
 from quaestor_actors.operations.advice import format_advised_command
@@ -14,11 +15,29 @@ from quaestor_actors.operations.views.listing import (
     Column,
     OutputListing,
     TableTier,
+    build_host_field,
     build_since_column,
 )
 from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
 
-_STATE_COLOURS = {"current": Colour.GREEN, "behind": Colour.YELLOW, "rejects": Colour.RED}
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import XdsClientDocument, XdsDocument
+
+
+class XdsClientState(StrEnum):
+    """Whether a client has accepted what the control plane has sent."""
+
+    CURRENT = "current"
+    BEHIND = "behind"
+    """The client has not yet accepted the newest version of everything."""
+    REJECTS = "rejects"
+
+
+_STATE_COLOURS = {
+    XdsClientState.CURRENT: Colour.GREEN,
+    XdsClientState.BEHIND: Colour.YELLOW,
+    XdsClientState.REJECTS: Colour.RED,
+}
 _MAX_NAMES = 3
 
 
@@ -31,11 +50,11 @@ class XdsClientRow:
     client: XdsClientView
 
     @property
-    def state(self) -> str:
-        """`rejects`, `behind` while it has not accepted the newest version of everything, or `current`."""
+    def state(self) -> XdsClientState:
+        """The client's state."""
         if self.client.rejections:
-            return "rejects"
-        return "current" if self.client.is_current else "behind"
+            return XdsClientState.REJECTS
+        return XdsClientState.CURRENT if self.client.is_current else XdsClientState.BEHIND
 
     @property
     def user_agent(self) -> str:
@@ -87,15 +106,16 @@ def build_clients_listing(
         now: seconds since the epoch.
         remarks: remarks beside the list.
     """
+    document: XdsDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": cluster,
+        "addresses": list(addresses),
+        "clients": [build_client_document(row, now) for row in rows],
+    }
     return OutputListing(
         columns=_build_columns(now),
         rows=rows,
-        document={
-            "schemaVersion": SCHEMA_VERSION,
-            "cluster": cluster,
-            "addresses": list(addresses),
-            "clients": [build_client_document(row, now) for row in rows],
-        },
+        document=document,
         remarks=remarks,
     )
 
@@ -112,19 +132,19 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
             exact_text=lambda one: ",".join(one.client.services),
             tier=TableTier.SMALL,
         ),
-        Column(title="STATE", text=lambda one: one.state, colour=lambda one: _STATE_COLOURS[one.state]),
+        Column(title="STATE", text=lambda one: one.state.value, colour=lambda one: _STATE_COLOURS[one.state]),
         build_since_column(lambda one: now - one.client.connected_s, now, tier=TableTier.CONDENSED),
         Column(title="WHY", text=lambda one: one.reason, is_flexible=True, key_prefix=lambda one: one.reason),
     )
 
 
-def build_client_document(row: XdsClientRow, now: float) -> dict[str, Any]:
+def build_client_document(row: XdsClientRow, now: float) -> XdsClientDocument:
     """Return a client as plain data."""
     client = row.client
     return {
         "address": client.address,
-        **({"cluster_host": row.host} if row.host else {}),
-        "state": row.state,
+        **build_host_field(row.host),
+        "state": row.state.value,
         "node_id": client.node_id,
         "node_cluster": client.cluster,
         "user_agent": client.user_agent,
@@ -134,5 +154,7 @@ def build_client_document(row: XdsClientRow, now: float) -> dict[str, Any]:
         "services": list(client.services),
         "services_without_location": list(client.unserved),
         "is_current": client.is_current,
-        "rejections": [asdict(each) for each in client.rejections],
+        "rejections": [
+            {"kind": each.kind, "resource": each.resource, "reason": each.reason} for each in client.rejections
+        ],
     }

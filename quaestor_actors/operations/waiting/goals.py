@@ -263,7 +263,7 @@ def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
     has_no_limit = goal.rolling_restarts_before is not None or goal.outcome is WantedState.RAN
     if has_no_limit and goal.state_before is not None and is_complete:
         gone = "it was here, and has moved to another host or is no longer configured"
-        return GoalState(goal=goal, progress=GoalProgress.FAILED, state="gone", reason=gone)
+        return GoalState(goal=goal, progress=GoalProgress.FAILED, state=DisplayState.GONE.value, reason=gone)
     return GoalState(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
 
 

@@ -17,6 +17,8 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
     AgentPhase,
     DisplayState,
+    JobDisplayState,
+    MemberState,
 )
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
@@ -27,8 +29,10 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
 _ACCEPTED_STATES = {
-    WantedState.SERVING: frozenset({"serving", "done", "running", "idle", "paused"}),
-    WantedState.STOPPED: frozenset({"stopped", "failed", "done", "idle", "paused"}),
+    WantedState.SERVING: frozenset({MemberState.SERVING, DisplayState.DONE, *JobDisplayState}),
+    WantedState.STOPPED: frozenset(
+        {MemberState.STOPPED, MemberState.FAILED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED}
+    ),
 }
 """The member states that satisfy `quaestor wait`, by wanted state."""
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from inspect import iscoroutinefunction
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, NoReturn, TypeVar, cast
 
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
@@ -23,20 +23,25 @@ from quaestor_actors.core.access.api_access import ApiToken, Permission
 from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.remarks import collect_remarks
-from quaestor_actors.web.api.documents import build_json_response
 from quaestor_actors.web.api.guards import RequestGuard, authenticate_request
 from quaestor_actors.web.api.openapi import OPERATIONS as DESCRIPTION
-from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, StreamResult, parse_text
+from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, ParameterValues, StreamResult, parse_text
 from quaestor_actors.web.api.page import build_page_routes
 from quaestor_actors.web.api.page_operations import OPERATIONS as OVERVIEW
 from quaestor_actors.web.api.read_operations import OPERATIONS as READING
+from quaestor_actors.web.api.responses import build_json_response
 from quaestor_actors.web.api.rights import check_token_rights, filter_response, resolve_running_selectors
 from quaestor_actors.web.api.streams import OPERATIONS as STREAMS
 from quaestor_actors.web.api.streams import send_stream
 from quaestor_actors.web.api.write_operations import OPERATIONS as OPERATING
 
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import Json
+    from quaestor_actors.web.documents import ErrorDocument
+
 OPERATIONS: tuple[ApiOperation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
 
+T = TypeVar("T")
 TokenProvider = Callable[[], Iterable[ApiToken]]
 
 
@@ -98,14 +103,13 @@ async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -
     if api_request.token.agents and operation.permission is Permission.OPERATE and operation.has_selectors:
         api_request = replace(api_request, selectors=await run_in_threadpool(resolve_running_selectors, api_request))
     with collect_remarks() as remarks:
-        if iscoroutinefunction(operation.handler):
-            found = await operation.handler(api_request)
-        else:
-            found = await run_in_threadpool(operation.handler, api_request)
+        handler = operation.handler
+        result = handler(api_request) if iscoroutinefunction(handler) else await run_in_threadpool(handler, api_request)
+        found = await result if isinstance(result, Awaitable) else result
     return found if isinstance(found, Response | StreamResult) else build_json_response(found, remarks=remarks)
 
 
-def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Any]]) -> tuple[str, ...]:
+def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
     """Remove `select` from the values of a request, and return the selectors that it names."""
     named = _parse_values("select", parse_text, raw_values.pop("select", []))
     if named and not operation.has_selectors:
@@ -115,9 +119,9 @@ def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Any]]) ->
     return tuple(named)
 
 
-async def _read_raw_values(request: Request) -> dict[str, list[Any]]:
+async def _read_raw_values(request: Request) -> dict[str, list[Json]]:
     """Return the values that a client has sent, by name."""
-    raw_values: dict[str, list[Any]] = {}
+    raw_values: dict[str, list[Json]] = {}
     for name, value in request.query_params.multi_items():
         raw_values.setdefault(name, []).append(value)
     if request.method == "POST" and (body := await request.body()):
@@ -133,14 +137,14 @@ async def _read_raw_values(request: Request) -> dict[str, list[Any]]:
     return raw_values
 
 
-def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
+def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence[Json]]) -> ParameterValues:
     """Return the value of each parameter; refuse wrong ones, and unknown names."""
     known = {each.name: each for each in operation.parameters}
     if unknown := [name for name in raw_values if name not in known]:
         names = [*(["select"] if operation.has_selectors else []), *known]
         there = f"there are {', '.join(names)}" if names else "there is none"
         raise HTTPException(400, f"unknown parameter {unknown[0]!r}; {there}")
-    values = {}
+    values: dict[str, object] = {}
     for name, parameter in known.items():
         found = raw_values.get(name, ())
         if parameter.is_required and not found:
@@ -149,10 +153,10 @@ def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence
             raise HTTPException(400, f"{name} was given {len(found)} times")
         read = _parse_values(name, parameter.parse, found)
         values[name] = tuple(read) if parameter.is_list else read[0] if read else parameter.default
-    return values
+    return cast("ParameterValues", values)
 
 
-def _parse_values(name: str, read: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
+def _parse_values(name: str, read: Callable[[Json], T], values: Sequence[Json]) -> list[T]:
     try:
         return [read(each) for each in values]
     except ValueError as error:
@@ -176,12 +180,17 @@ async def _handle_http_error(_request: Request, error: Exception) -> Response:
 
 def _build_error_response(error: Exception) -> Response:
     if isinstance(error, HTTPException):
-        return build_json_response({"error": error.detail}, error.status_code, error.headers)
+        return _build_message_response(error.detail, error.status_code, error.headers)
     # Programs such as curl repeat a request after most codes above 499. A second restart would restart again.
     status = (
         409 if isinstance(error, ConflictError | ConfigError) else 503 if isinstance(error, NotRunningError) else 500
     )
-    return build_json_response({"error": str(error)}, status)
+    return _build_message_response(str(error), status)
+
+
+def _build_message_response(message: str, status: int, headers: Mapping[str, str] | None = None) -> Response:
+    document: ErrorDocument = {"error": message}
+    return build_json_response(document, status, headers)
 
 
 async def _handle_client_disconnect(_request: Request, _error: Exception) -> Response:
@@ -192,4 +201,4 @@ async def _handle_client_disconnect(_request: Request, _error: Exception) -> Res
 async def _handle_unexpected_error(_request: Request, error: Exception) -> Response:
     # Starlette raises the error again, so that the log has its traceback.
     what = f"this is a bug in quaestor: {type(error).__name__}"
-    return build_json_response({"error": f"{what}; system.log in the cluster's log directory has the details"}, 500)
+    return _build_message_response(f"{what}; system.log in the cluster's log directory has the details", 500)

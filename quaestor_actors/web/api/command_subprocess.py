@@ -9,7 +9,7 @@ import json
 import os
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
@@ -18,6 +18,9 @@ from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.transport import settings
 from quaestor_actors.util import running_code
 
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import JsonObject
+
 TIMEOUT_S = 30.0
 _ERRORS_BY_EXIT_CODE: dict[int, type[QuaestorError]] = {
     ExitCode.NOT_RUNNING: NotRunningError,
@@ -25,7 +28,7 @@ _ERRORS_BY_EXIT_CODE: dict[int, type[QuaestorError]] = {
 }
 
 
-def run_json_command(directory: Path, *arguments: str) -> dict[str, Any]:
+def run_json_command(directory: Path, *arguments: str) -> JsonObject:
     """Run a command about a cluster, and return the document that it prints with `-o json`.
 
     Args:
@@ -55,5 +58,5 @@ def run_json_command(directory: Path, *arguments: str) -> dict[str, Any]:
         raise _ERRORS_BY_EXIT_CODE.get(result.returncode, OperationError)(message)
     if message:
         emit_remark(message)
-    document: dict[str, Any] = json.loads(result.stdout)
+    document: JsonObject = json.loads(result.stdout)
     return document

@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from quaestor_actors.core.access.api_access import ApiToken, find_matching_token
-from quaestor_actors.web.api.documents import build_json_response
+from quaestor_actors.web.api.responses import build_json_response
 
 MAX_BODY_BYTES = 65_536
 """The maximum size of a request's body. A body has only names of members and some numbers."""

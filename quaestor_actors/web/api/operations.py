@@ -5,9 +5,15 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, TypeAlias, TypedDict
 
 from quaestor_actors.core.access.api_access import ApiToken, Permission
+
+if TYPE_CHECKING:
+    from starlette.responses import Response
+
+    from quaestor_actors.operations.periods import ParsedTime
+    from quaestor_actors.util.json_types import Json, JsonObject
 
 JSON_MEDIA_TYPE = "application/json"
 
@@ -18,14 +24,35 @@ class ApiParameter:
 
     name: str
     description: str
-    schema: Mapping[str, Any]
+    schema: JsonObject
     """The JSON schema of the value."""
-    parse: Callable[[Any], Any]
+    parse: Callable[[Json], object]
     """The function that parses the value; it raises ValueError with the reason."""
-    default: Any = None
+    default: Json = None
     is_list: bool = False
     """Whether the client may send the parameter several times."""
     is_required: bool = False
+
+
+class ParameterValues(TypedDict, total=False):
+    """The parsed values or defaults of parameters, by name. A request has exactly those of its operation."""
+
+    agent: str
+    canary: str
+    count: int
+    digest: str
+    follow: bool
+    group: str | None
+    health: bool
+    hosts: tuple[str, ...]
+    lines: int | None
+    number: int | None
+    rollback: bool
+    rolling: bool
+    service: tuple[str, ...]
+    since: ParsedTime | None
+    until: ParsedTime | None
+    wait: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,7 +66,7 @@ class ApiRequest:
     token: ApiToken
     selectors: tuple[str, ...]
     """The members or agents that the request names; empty: all. `web.api.rights` narrows a limited token's change."""
-    values: Mapping[str, Any]
+    values: ParameterValues
     """The values of all other parameters, by name."""
     headers: Mapping[str, str]
     """The request's headers, by case-insensitive name."""
@@ -67,6 +94,10 @@ class StreamResult:
     chunks: AsyncGenerator[StreamChunk, None]
 
 
+HandlerResult: TypeAlias = "Mapping[str, object] | Response | StreamResult"
+"""A document, a JSON response, or a stream."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiOperation:
     """One kind of request."""
@@ -74,8 +105,8 @@ class ApiOperation:
     method: str
     path: str
     summary: str
-    handler: Callable[[ApiRequest], Any]
-    """The handler. It returns the document, a JSON response, or a `StreamResult`; a QuaestorError becomes an error.
+    handler: Callable[[ApiRequest], HandlerResult | Awaitable[HandlerResult]]
+    """The function that answers a request; a QuaestorError becomes an error response.
 
     A plain function runs on a thread of its own, so it may block; a coroutine function runs on the server's loop.
     """
@@ -100,14 +131,14 @@ class ApiOperation:
     """Whether the response is the same in every cluster, so that a limited token gets it unfiltered."""
 
 
-def parse_text(value: Any) -> str:
+def parse_text(value: Json) -> str:
     """Return the value of a text parameter; raise ValueError if it is not a string."""
     if not isinstance(value, str):
         raise ValueError(f"{value!r} is no text")  # noqa: TRY004 - it is the client's error
     return value
 
 
-def parse_boolean(value: Any) -> bool:
+def parse_boolean(value: Json) -> bool:
     """Return the value of a parameter that is true or false; raise ValueError if it is neither."""
     try:
         return {"true": True, "1": True, "false": False, "0": False}[str(value).lower()]

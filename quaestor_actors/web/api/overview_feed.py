@@ -10,17 +10,20 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import count
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from quaestor_actors.operations.queries.hosts import read_own_host_name
 from quaestor_actors.web.observations import HostFollower
 from quaestor_actors.web.overview import (
-    Document,
     HostOverview,
     build_host_overview,
     build_overview,
     diff_overviews,
     has_same_state,
 )
+
+if TYPE_CHECKING:
+    from quaestor_actors.web.documents import OverviewHeaderFields, OverviewParts
 
 MIN_REQUEST_INTERVAL_S = 0.03
 """The least time between two requests to a host. Changes within it come together."""
@@ -33,13 +36,13 @@ _snapshot_numbers = count()
 class OverviewSnapshot:
     """The overview at one moment. Clients share the work of encoding it."""
 
-    def __init__(self, document: Document) -> None:
+    def __init__(self, document: OverviewParts) -> None:
         """Take the document, which nothing changes afterwards."""
         self.document = document
         self._number = next(_snapshot_numbers)
         self._encoded_diffs: dict[int, str] = {}
 
-    def encode_diff_since(self, before: OverviewSnapshot, head: Document) -> str:
+    def encode_diff_since(self, before: OverviewSnapshot, head: OverviewHeaderFields) -> str:
         """Return the difference to an earlier snapshot as JSON, after the fields of `head`."""
         number = before._number
         if number not in self._encoded_diffs:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from starlette.exceptions import HTTPException
 
@@ -17,7 +17,6 @@ from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.hosts import THIS_HOST, read_own_host_name
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 from quaestor_actors.operations.views.text import format_timestamp
-from quaestor_actors.web.api.documents import coalesce_requests
 from quaestor_actors.web.api.operations import (
     JSON_MEDIA_TYPE,
     ApiOperation,
@@ -27,8 +26,12 @@ from quaestor_actors.web.api.operations import (
     StreamResult,
 )
 from quaestor_actors.web.api.overview_feed import OverviewFeed, OverviewSnapshot
+from quaestor_actors.web.api.responses import coalesce_requests
 from quaestor_actors.web.api.streams import FOLLOW_PARAMETER, STREAM_MEDIA_TYPES
 from quaestor_actors.web.observations import fetch_member_usage
+
+if TYPE_CHECKING:
+    from quaestor_actors.web.documents import OverviewDocument, OverviewHeaderFields, UsageDocument
 
 
 @cache
@@ -36,7 +39,7 @@ def _get_feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
     return OverviewFeed(directory, hosts)
 
 
-async def handle_overview(api_request: ApiRequest) -> Any:
+async def handle_overview(api_request: ApiRequest) -> OverviewDocument | StreamResult:
     """Return the whole cluster, or also send its changes as they come."""
     if api_request.values["follow"]:
         return StreamResult(_stream_overview(api_request))
@@ -59,7 +62,7 @@ async def _stream_overview(api_request: ApiRequest) -> AsyncGenerator[StreamChun
             text = known.encode_diff_since(before, _build_header_fields(is_whole=False))
 
 
-def _build_header_fields(*, is_whole: bool) -> dict[str, Any]:
+def _build_header_fields(*, is_whole: bool) -> OverviewHeaderFields:
     now = time.time()
     offset_s = time.localtime(now).tm_gmtoff
     return {
@@ -70,7 +73,7 @@ def _build_header_fields(*, is_whole: bool) -> dict[str, Any]:
     }
 
 
-def _build_full_document(api_request: ApiRequest, snapshot: OverviewSnapshot) -> dict[str, Any]:
+def _build_full_document(api_request: ApiRequest, snapshot: OverviewSnapshot) -> OverviewDocument:
     token = api_request.token
     return {
         **_build_header_fields(is_whole=True),
@@ -81,7 +84,7 @@ def _build_full_document(api_request: ApiRequest, snapshot: OverviewSnapshot) ->
     }
 
 
-def handle_usage(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_usage(api_request: ApiRequest) -> UsageDocument:
     """Return the CPU time, memory and load of one member over the last hour."""
     if len(api_request.selectors) > 1:
         raise HTTPException(400, "select names one member here, such as Worker/2")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.history import read_history
@@ -23,12 +23,15 @@ from quaestor_actors.operations.views.listing import resolve_document
 from quaestor_actors.operations.views.registry import build_registry_listing
 from quaestor_actors.operations.views.status import list_problems
 from quaestor_actors.web.api.command_subprocess import run_json_command
-from quaestor_actors.web.api.documents import coalesce_requests
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+from quaestor_actors.web.api.responses import coalesce_requests
 from quaestor_actors.web.api.rights import resolve_running_selectors
 
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import Json
 
-def handle_status(api_request: ApiRequest) -> Mapping[str, Any]:
+
+def handle_status(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the members and their states."""
     return resolve_document(
         fetch_status_listing(
@@ -38,12 +41,12 @@ def handle_status(api_request: ApiRequest) -> Mapping[str, Any]:
     )
 
 
-def handle_top(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_top(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the members with their resource usage."""
     return resolve_document(fetch_top_listing(api_request.directory, api_request.selectors))
 
 
-def handle_explain(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
     """Return why something is in its state. Further explanations are in the first one."""
     subjects = resolve_running_selectors(api_request)
     if not subjects:
@@ -58,12 +61,12 @@ def handle_explain(api_request: ApiRequest) -> Mapping[str, Any]:
     return {**first, "others": others} if others else first
 
 
-def handle_hosts(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_hosts(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the hosts and their states."""
     return resolve_document(fetch_hosts_listing(api_request.directory))
 
 
-def handle_history(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the configurations that were in force, or one of them with its difference."""
     number = api_request.values["number"]
     if number is not None:
@@ -75,19 +78,19 @@ def handle_history(api_request: ApiRequest) -> Mapping[str, Any]:
     )
 
 
-def handle_registry(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_registry(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the registered services, and whether they serve."""
     if not api_request.values["health"]:
         return resolve_document(build_registry_listing(fetch_registry_contents(api_request.directory), {}))
     return run_json_command(api_request.directory, "registry", "list")
 
 
-def handle_peers(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_peers(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the groups of services."""
     return resolve_document(fetch_peers_listing(api_request.values["group"]))
 
 
-def handle_xds(api_request: ApiRequest) -> Mapping[str, Any]:
+def handle_xds(api_request: ApiRequest) -> Mapping[str, object]:
     """Return the clients that get their services by xDS."""
     return resolve_document(
         fetch_xds_listing(
@@ -96,10 +99,10 @@ def handle_xds(api_request: ApiRequest) -> Mapping[str, Any]:
     )
 
 
-def _parse_configuration_number(value: Any) -> int:
-    if not str(value).isdecimal() or int(value) < 1:
+def _parse_configuration_number(value: Json) -> int:
+    if not (text := str(value)).isdecimal() or int(text) < 1:
         raise ValueError(f"{value!r} is no number of a configuration")
-    return int(value)
+    return int(text)
 
 
 OPERATIONS = (

@@ -22,8 +22,8 @@ from quaestor_actors.operations.queries.events_of_hosts import list_agents_with_
 from quaestor_actors.operations.queries.hosts import fetch_host_views
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.web.api.documents import DocumentResponse, build_json_response
 from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, StreamChunk, StreamResult
+from quaestor_actors.web.api.responses import DocumentResponse, build_json_response
 
 
 def check_token_rights(

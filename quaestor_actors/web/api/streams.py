@@ -13,7 +13,7 @@ from contextlib import aclosing
 from contextvars import copy_context
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from starlette.concurrency import iterate_in_threadpool, run_in_threadpool
 from starlette.exceptions import HTTPException
@@ -51,6 +51,10 @@ from quaestor_actors.web.api.operations import (
 )
 from quaestor_actors.web.api.received_events import ReceivedEvents, parse_received_events
 from quaestor_actors.web.api.rights import resolve_recorded_selectors
+
+if TYPE_CHECKING:
+    from quaestor_actors.util.json_types import Json
+    from quaestor_actors.web.documents import LogRemarkDocument
 
 KEEP_ALIVE_S = 15.0
 """The longest silence of a stream, in seconds, because proxies close silent connections."""
@@ -95,7 +99,7 @@ def _get_remote_output_poller(directory: Path) -> RemoteOutputPoller:
 # Events
 
 
-async def handle_events(api_request: ApiRequest) -> Any:
+async def handle_events(api_request: ApiRequest) -> Mapping[str, object] | StreamResult:
     """Return the recorded events, or stream them as they happen."""
     period, count = _parse_period(api_request), api_request.values["lines"]
     if count is None:
@@ -266,8 +270,8 @@ async def _stream_new_output(
 
 
 def _encode_remarks(remarks: Iterable[str]) -> str:
-    document = {"time": None, "member": "", "text": ""}
-    return "".join([f"{json.dumps({**document, 'remarks': [each]})}\n" for each in remarks])
+    lines: list[LogRemarkDocument] = [{"time": None, "member": "", "text": "", "remarks": [each]} for each in remarks]
+    return "".join([f"{json.dumps(line)}\n" for line in lines])
 
 
 def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
@@ -306,7 +310,7 @@ def _decode_positions(text: str) -> dict[str, OutputPosition]:
         raise ValueError(f"{text[:100]!r} is no id of a line") from error
 
 
-def _parse_offset(value: Any) -> int:
+def _parse_offset(value: float) -> int:
     if not 0 <= value < 1 << 62:
         raise ValueError(f"{value!r} is no offset in a file")
     return int(value)
@@ -394,10 +398,10 @@ def _format_server_sent_event(chunk: StreamChunk) -> str:
 # The operations
 
 
-def _parse_line_count(value: Any) -> int:
+def _parse_line_count(value: Json) -> int:
     if not str(value).isdecimal():
         raise ValueError(f"{value!r} is no number of lines")
-    return int(value)
+    return int(str(value))
 
 
 FOLLOW_PARAMETER = ApiParameter(

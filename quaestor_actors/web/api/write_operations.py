@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
@@ -39,13 +39,24 @@ from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.changes import build_change_document
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_document
-from quaestor_actors.operations.views.plan import build_host_plans_listing, build_plan_listing, list_unfinished_actions
+from quaestor_actors.operations.views.plan import (
+    build_action_documents,
+    build_host_plans_listing,
+    build_plan_listing,
+    list_unfinished_actions,
+)
 from quaestor_actors.operations.waiting.goals import GoalProgress, GoalState, WantedState
 from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, judge_change
 from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
 from quaestor_actors.util.backoff import grow_delay
-from quaestor_actors.web.api.documents import build_json_response
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+from quaestor_actors.web.api.responses import build_json_response
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.documents.listings import ActionDocument
+    from quaestor_actors.operations.documents.status import HostField
+    from quaestor_actors.util.json_types import Json
+    from quaestor_actors.web.documents import ChangeDocument, ErrorDocument, GoalDocument
 
 HTTP_REACHED, HTTP_UNDER_WAY, HTTP_TIMED_OUT, HTTP_FAILED = 200, 202, 417, 424
 """The status codes of a change. Programs such as curl repeat a request after 408 and most codes from 500 on: members
@@ -123,7 +134,10 @@ def _fetch_hosts(directory: Path, has_others: bool) -> Mapping[str, HostView]:  
 
 
 def _build_change_response(
-    api_request: ApiRequest, outcomes: Sequence[ChangeOutcome], remarks: Sequence[str], **more: Any
+    api_request: ApiRequest,
+    outcomes: Sequence[ChangeOutcome],
+    remarks: Sequence[str],
+    actions: Sequence[ActionDocument] | None = None,
 ) -> Response:
     last, own, wait_s = outcomes[-1], read_own_host_name(api_request.directory), api_request.values["wait"]
     status, problem = {
@@ -133,23 +147,25 @@ def _build_change_response(
     }[last.progress]
     if last.progress is GoalProgress.OPEN and wait_s:
         status, problem = HTTP_TIMED_OUT, describe_timeout(last, wait_s)
-    document = {
+    document: ChangeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": api_request.directory.name,
         "progress": last.progress.value,
-        "members": [_describe_goal_state(state, own) for outcome in outcomes for state in outcome.states],
+        "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.states],
         "configurations": [
-            {**_build_host_field(outcome.change.host, own), **(build_change_document(outcome.configuration) or {})}
+            {**_build_host_field(outcome.change.host, own), **configuration}
             for outcome in outcomes
-            if outcome.configuration is not None
+            if (configuration := build_change_document(outcome.configuration)) is not None
         ],
-        **more,
-        **({"error": problem} if problem else {}),
     }
+    if actions is not None:
+        document["actions"] = actions
+    if problem:
+        document["error"] = problem
     return build_json_response(document, status, remarks=remarks)
 
 
-def _describe_goal_state(state: GoalState, own: str) -> dict[str, Any]:
+def _build_goal_document(state: GoalState, own: str) -> GoalDocument:
     outcome = state.goal.outcome
     return {
         "member": state.goal.member,
@@ -162,7 +178,7 @@ def _describe_goal_state(state: GoalState, own: str) -> dict[str, Any]:
     }
 
 
-def _build_host_field(host: str, own: str) -> dict[str, str]:
+def _build_host_field(host: str, own: str) -> HostField:
     """Return the `cluster_host` field of a document; empty if the cluster has only one host."""
     return {"cluster_host": host or own} if own else {}
 
@@ -170,7 +186,7 @@ def _build_host_field(host: str, own: str) -> dict[str, str]:
 # Members
 
 
-def _build_command_handler(command: MemberCommand) -> Callable[[ApiRequest], Any]:
+def _build_command_handler(command: MemberCommand) -> Callable[[ApiRequest], Awaitable[Response]]:
     async def answer(api_request: ApiRequest) -> Response:
         chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
 
@@ -201,7 +217,7 @@ async def handle_scale(api_request: ApiRequest) -> Response:
 # Configurations
 
 
-def handle_plan(api_request: ApiRequest) -> Any:
+def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
     """Return what the configuration files or a rollback would change, and change nothing."""
     goes_back = api_request.values["rollback"]
     if api_request.values["number"] is not None and not goes_back:
@@ -272,14 +288,12 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
                 if outcomes[-1].progress is not GoalProgress.REACHED:
                     break
         except OutdatedPlanError as error:
-            return build_json_response(
-                {"error": f"{error}; nothing was done", "is_outdated": True}, 409, remarks=remarks
-            )
+            refusal: ErrorDocument = {"error": f"{error}; nothing was done", "is_outdated": True}
+            return build_json_response(refusal, 409, remarks=remarks)
         if rollout.skipped_hosts and outcomes[-1].progress is GoalProgress.REACHED:
             problem = "not all hosts have the configuration; name those that were left out when they are back"
             outcomes[-1] = replace(outcomes[-1], progress=GoalProgress.FAILED, error=problem)
-        actions = resolve_document(build_host_plans_listing(plans, cluster=api_request.directory.name))["actions"]
-        return _build_change_response(api_request, outcomes, remarks, actions=actions)
+        return _build_change_response(api_request, outcomes, remarks, build_action_documents(plans))
 
 
 def _begin_change_on_host(
@@ -294,7 +308,7 @@ def _begin_change_on_host(
         return RequestedChange(title=f"{command} on {host}" if host else command, host=host, error=str(error))
 
 
-def _build_decision_handler(find: Callable[[Path], TrialDecision]) -> Callable[[ApiRequest], Any]:
+def _build_decision_handler(find: Callable[[Path], TrialDecision]) -> Callable[[ApiRequest], Awaitable[Response]]:
     async def answer(api_request: ApiRequest) -> Response:
         def send() -> RequestedChange:
             decision, number = find(api_request.directory), api_request.values["number"]
@@ -312,7 +326,7 @@ def _build_decision_handler(find: Callable[[Path], TrialDecision]) -> Callable[[
 # The table of operations
 
 
-def _parse_seconds(value: Any) -> float:
+def _parse_seconds(value: Json) -> float:
     try:
         seconds = float(str(value))
     except ValueError:
@@ -322,18 +336,18 @@ def _parse_seconds(value: Any) -> float:
     return seconds
 
 
-def _parse_whole_number(value: Any) -> int:
+def _parse_whole_number(value: Json) -> int:
     # `+1` could mean one more, and would leave one member.
     if not str(value).isdecimal():
         raise ValueError(f"{value!r} is no whole number")
-    return int(value)
+    return int(str(value))
 
 
-def _parse_canary(value: Any) -> str:
+def _parse_canary(value: Json) -> str:
     return str(parse_canary(str(value)))
 
 
-def _parse_digest(value: Any) -> str:
+def _parse_digest(value: Json) -> str:
     # An empty variable in a script must not confirm every plan.
     if not (digest := parse_text(value)):
         raise ValueError("it is empty; GET /v1/plan has the digest of a plan")
@@ -377,7 +391,7 @@ _HOSTS_PARAMETER = ApiParameter(
 def _define_change_operation(
     path: str,
     summary: str,
-    answer: Callable[[ApiRequest], Any],
+    answer: Callable[[ApiRequest], Awaitable[Response]],
     *parameters: ApiParameter,
     is_for_members: bool = False,
     names_agent: bool = False,

@@ -14,8 +14,8 @@ import pytest
 from quaestor_actors.core.access.api_access import Permission, build_api_token
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.web.api.documents import coalesce_requests
 from quaestor_actors.web.api.operations import ApiRequest
+from quaestor_actors.web.api.responses import coalesce_requests
 
 
 async def _nobody_leaves() -> bool:

@@ -77,7 +77,7 @@ def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
         seen("a2", WORKER, FAILED, is_current=False),
     )
     host, failed, disk = found["problems"]
-    assert (host["title"], host["members"]) == ("host a2 is lost", [])
+    assert (host["title"], host["members"], host["is_host"]) == ("host a2 is lost", [], True)
     assert (failed["members"], failed["why"], failed["is_given_up"]) == (["Mailer/1@a1"], "KeyError: 'EUR'", True)
     assert (disk["severity"], disk["title"]) == ("warning", "a1: the disk is full")
     assert [each["state"] for each in found["members"].values()] == ["serving", "failed", "unknown", "unknown"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
-from typing import Any
 from weakref import WeakValueDictionary
 
 from starlette.concurrency import run_in_threadpool
@@ -18,7 +17,7 @@ from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiRequest
 class DocumentResponse(Response):
     """An answer that keeps its document, so that the rights of a token can be applied to it."""
 
-    def __init__(self, document: Mapping[str, Any], status: int, headers: Mapping[str, str] | None) -> None:
+    def __init__(self, document: Mapping[str, object], status: int, headers: Mapping[str, str] | None) -> None:
         """Encode the document."""
         # With an indentation, Python's own encoder would write it, which takes four times as long.
         super().__init__(
@@ -28,7 +27,7 @@ class DocumentResponse(Response):
 
 
 def build_json_response(
-    document: Mapping[str, Any],
+    document: Mapping[str, object],
     status: int = 200,
     headers: Mapping[str, str] | None = None,
     *,
@@ -38,7 +37,9 @@ def build_json_response(
     return DocumentResponse({**document, "remarks": remarks} if remarks else document, status, headers)
 
 
-def coalesce_requests(answer: Callable[[ApiRequest], Mapping[str, Any]]) -> Callable[[ApiRequest], Awaitable[Response]]:
+def coalesce_requests(
+    answer: Callable[[ApiRequest], Mapping[str, object]],
+) -> Callable[[ApiRequest], Awaitable[Response]]:
     """Wrap a handler so that identical concurrent requests share one response.
 
     An answer is never older than the question: a client that comes while one is being made gets the next one. So a
