@@ -1,6 +1,6 @@
 """The description of the API for other programs, in the form of OpenAPI 3.1.
 
-tests/e2e/api/openapi_document.py makes it from the rows of operations and from docs/schemas.
+`web.api.openapi_generator` writes it, so the server only sends a file.
 """
 
 from __future__ import annotations

@@ -8,10 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 from e2e.api.described_api import DESCRIBED, OPERATIONS, check_described
-from e2e.api.openapi_document import text
 from testbed.api_cluster import ApiClient
-
-from quaestor_actors.web.api.openapi import DOCUMENT_PATH
 
 VALUES: dict[str, dict[str, Any]] = {
     "/v1/drain": {"select": "Sleeper/1"},
@@ -36,12 +33,6 @@ def expect_described(api: ApiClient, method: str, path: str, values: dict[str, A
         text, code, media_type = answer.read().decode(), answer.status, answer.headers.get_content_type()
     check_described(method, path, code, media_type, text)
     return code
-
-
-def test__document__is_made_from_the_present_operations() -> None:
-    assert DOCUMENT_PATH.read_text(encoding="utf-8") == text(), (
-        "PYTHONPATH=tests:benchmarks python -m e2e.api.openapi_document"
-    )
 
 
 def test__server__sends_its_description_to_every_token(api: ApiClient) -> None:

@@ -1,22 +1,22 @@
-"""The OpenAPI document of the HTTP API, from the rows of its operations and from docs/schemas.
+"""Writes openapi.json, from the API's operations and the schemas of their documents. The server never loads this.
 
-Run as a program, it writes it to the package: `PYTHONPATH=tests:benchmarks python -m e2e.api.openapi_document`
+In a checkout: `python -m quaestor_actors.web.api.openapi_generator docs/schemas`
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 from collections.abc import Iterable
-from typing import Any
-
-from testbed.cluster import ROOT
+from pathlib import Path
 
 from quaestor_actors.core.access.api_access import Permission
+from quaestor_actors.util.json_types import Json, JsonObject
 from quaestor_actors.web.api.app import OPERATIONS
 from quaestor_actors.web.api.openapi import DOCUMENT_PATH
 from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiParameter
 
-_SELECT = ApiParameter(
+_SELECT_PARAMETER = ApiParameter(
     name="select",
     description="Members (`Worker/2`), agents (`Worker`) or `all`. To name one host, write `Worker/2@a3`.",
     schema={"type": "string"},
@@ -24,7 +24,7 @@ _SELECT = ApiParameter(
     is_list=True,
 )
 
-_ERRORS = {
+_ERROR_DESCRIPTIONS = {
     "400": "A parameter is wrong, missing or unknown.",
     "401": "The request has no valid token.",
     "403": "The token does not allow this, or a web page of another site sent the request.",
@@ -35,7 +35,7 @@ _ERRORS = {
     "503": "The cluster does not answer; try again.",
 }
 
-_ERROR = {
+_ERROR_SCHEMA: JsonObject = {
     "type": "object",
     "properties": {
         "error": {"type": "string", "description": "The reason, and usually the remedy, for people."},
@@ -43,7 +43,7 @@ _ERROR = {
     },
     "required": ["error"],
 }
-_REMARKS = {
+_REMARKS_SCHEMA: JsonObject = {
     "type": "object",
     "properties": {
         "remarks": {
@@ -55,12 +55,13 @@ _REMARKS = {
 }
 
 
-def openapi_document() -> dict[str, Any]:
-    """Return the document."""
-    paths: dict[str, Any] = {}
+def _build_document(schema_directory: Path) -> JsonObject:
+    paths: dict[str, dict[str, Json]] = {}
     for each in OPERATIONS:
-        paths.setdefault(each.path, {})[each.method.lower()] = _operation(each)
-    schemas = {each.schema: _schema(each.schema) for each in OPERATIONS if each.schema}
+        paths.setdefault(each.path, {})[each.method.lower()] = _describe_operation(each)
+    schemas = {
+        each.schema: _read_schema(schema_directory / f"{each.schema}.json") for each in OPERATIONS if each.schema
+    }
     return {
         "openapi": "3.1.0",
         "info": {
@@ -75,87 +76,101 @@ def openapi_document() -> dict[str, Any]:
                 "token": {"type": "http", "scheme": "bearer", "description": "`quaestor api --token` prints one."}
             },
             "responses": {
-                code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _reference("error")}}}
-                for code, text in _ERRORS.items()
+                code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _build_reference("error")}}}
+                for code, text in _ERROR_DESCRIPTIONS.items()
             },
-            "schemas": {"error": _ERROR, "remarks": _REMARKS, **dict(sorted(schemas.items()))},
+            "schemas": {"error": _ERROR_SCHEMA, "remarks": _REMARKS_SCHEMA, **dict(sorted(schemas.items()))},
         },
     }
 
 
-def _operation(operation: ApiOperation) -> dict[str, Any]:
-    parameters = [*([_SELECT] if operation.has_selectors else []), *operation.parameters]
+def _describe_operation(operation: ApiOperation) -> JsonObject:
+    parameters = [*([_SELECT_PARAMETER] if operation.has_selectors else []), *operation.parameters]
     required = [each.name for each in parameters if _is_required(each, operation)]
     return {
         "operationId": operation.path.removeprefix("/v1/").removesuffix(".json").replace("/", "-"),
         "summary": operation.summary,
         "description": f"Needs a token for {operation.permission.value}.",
         "tags": ["change" if operation.permission is Permission.OPERATE else "read"],
-        **(_body(parameters, required) if operation.method == "POST" else _query(parameters, required)),
+        **(
+            _describe_body(parameters, required)
+            if operation.method == "POST"
+            else _describe_query(parameters, required)
+        ),
         "responses": {
-            **{code: {"$ref": f"#/components/responses/{code}"} for code in _ERRORS},
-            **{str(code): {"description": meaning, **_content(operation)} for code, meaning in operation.statuses},
+            **{code: {"$ref": f"#/components/responses/{code}"} for code in _ERROR_DESCRIPTIONS},
+            **{
+                str(code): {"description": meaning, **_describe_content(operation)}
+                for code, meaning in operation.statuses
+            },
         },
     }
 
 
 def _is_required(parameter: ApiParameter, operation: ApiOperation) -> bool:
-    return parameter.is_required or (parameter is _SELECT and operation.needs_selectors)
+    return parameter.is_required or (parameter is _SELECT_PARAMETER and operation.needs_selectors)
 
 
-def _query(parameters: Iterable[ApiParameter], required: list[str]) -> dict[str, Any]:
-    found = [
+def _describe_query(parameters: Iterable[ApiParameter], required: list[str]) -> JsonObject:
+    found: list[JsonObject] = [
         {
             "name": each.name,
             "in": "query",
             "description": each.description,
             "required": each.name in required,
-            "schema": _value(each),
+            "schema": _describe_value(each),
         }
         for each in parameters
     ]
     return {"parameters": found} if found else {}
 
 
-def _body(parameters: Iterable[ApiParameter], required: list[str]) -> dict[str, Any]:
-    fields = {each.name: {**_value(each), "description": each.description} for each in parameters}
-    schema = {"type": "object", "properties": fields, "required": required, "additionalProperties": False}
+def _describe_body(parameters: Iterable[ApiParameter], required: list[str]) -> JsonObject:
+    fields = {each.name: {**_describe_value(each), "description": each.description} for each in parameters}
+    schema: JsonObject = {"type": "object", "properties": fields, "required": required, "additionalProperties": False}
     return {"requestBody": {"required": bool(required), "content": {JSON_MEDIA_TYPE: {"schema": schema}}}}
 
 
-def _value(parameter: ApiParameter) -> dict[str, Any]:
+def _describe_value(parameter: ApiParameter) -> JsonObject:
     one = dict(parameter.schema)
-    schema = {"type": "array", "items": one, "minItems": 1} if parameter.is_list else one
+    schema: JsonObject = {"type": "array", "items": one, "minItems": 1} if parameter.is_list else one
     return schema if parameter.default in {None, "", ()} else {**schema, "default": parameter.default}
 
 
-def _content(operation: ApiOperation) -> dict[str, Any]:
+def _describe_content(operation: ApiOperation) -> JsonObject:
     if not operation.schema:
         return {"content": {JSON_MEDIA_TYPE: {"schema": {"type": "object"}}}}
-    schema = _reference(operation.schema)
-    whole = {"allOf": [schema, _reference("remarks")]}
-    lines = {"type": "string", "description": "Each line is a document.", "contentSchema": schema}
+    schema = _build_reference(operation.schema)
+    whole = {"allOf": [schema, _build_reference("remarks")]}
+    lines: JsonObject = {"type": "string", "description": "Each line is a document.", "contentSchema": schema}
     return {
         "content": {each: {"schema": whole if each == JSON_MEDIA_TYPE else lines} for each in operation.media_types}
     }
 
 
-def _reference(schema: str) -> dict[str, str]:
+def _build_reference(schema: str) -> dict[str, str]:
     return {"$ref": f"#/components/schemas/{schema}"}
 
 
-def _schema(name: str) -> dict[str, Any]:
-    schema = json.loads((ROOT / "docs" / "schemas" / f"{name}.json").read_text(encoding="utf-8"))
+def _read_schema(path: Path) -> JsonObject:
+    schema: dict[str, Json] = json.loads(path.read_text(encoding="utf-8"))
     # It names an older version of JSON schemas; the rules that are used here are the same in both.
     del schema["$schema"]
     # Tools would name classes after the title.
     return {"description": schema.pop("title"), **schema}
 
 
-def text() -> str:
-    """Return the document as the package has it."""
-    return json.dumps(openapi_document(), indent=1) + "\n"
+def render_openapi_document(schema_directory: Path) -> str:
+    """Return the text of openapi.json, given the directory with the schemas of the documents."""
+    return json.dumps(_build_document(schema_directory), indent=1) + "\n"
+
+
+def main() -> None:
+    """Write openapi.json into the package."""
+    parser = argparse.ArgumentParser(description=f"Write {DOCUMENT_PATH}.")
+    parser.add_argument("schemas", type=Path, help="the directory docs/schemas of the repository")
+    DOCUMENT_PATH.write_text(render_openapi_document(parser.parse_args().schemas), encoding="utf-8")
 
 
 if __name__ == "__main__":
-    DOCUMENT_PATH.write_text(text(), encoding="utf-8")
+    main()
