@@ -1,6 +1,6 @@
 """The types of the documents that only the API writes. docs/schemas explains their fields.
 
-Import this module only under `TYPE_CHECKING`, like `operations.documents`.
+Import this module only under `TYPE_CHECKING`, like `operations.views.documents`.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
-from quaestor_actors.operations.documents.listings import ActionDocument, ErrorRateFields, LogLineFields
-from quaestor_actors.operations.documents.status import (
+from quaestor_actors.operations.views.documents.listings import ActionDocument, ErrorRateFields, LogLineFields
+from quaestor_actors.operations.views.documents.status import (
     ClusterFields,
     ConfigurationDocument,
     HostField,

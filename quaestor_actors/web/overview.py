@@ -50,7 +50,7 @@ from quaestor_actors.operations.views.text import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import ErrorRateFields
+    from quaestor_actors.operations.views.documents.listings import ErrorRateFields
     from quaestor_actors.web.documents import (
         OverviewChangeEntry,
         OverviewDifference,

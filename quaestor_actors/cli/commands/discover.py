@@ -20,7 +20,7 @@ from quaestor_actors.operations.queries.server_access import ConnectionOptions
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import DiscoverDocument, FoundLocationDocument
+    from quaestor_actors.operations.views.documents.listings import DiscoverDocument, FoundLocationDocument
 
 GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 

@@ -27,7 +27,7 @@ from quaestor_actors.operations.queries.configuration import (
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import DoctorDocument
+    from quaestor_actors.operations.views.documents.listings import DoctorDocument
 
 _NO_CONFIGURATION_TEXT = "not found in"
 """A part of the error if there is no configuration."""

@@ -23,7 +23,7 @@ from quaestor_actors.operations.views.listing import (
 if TYPE_CHECKING:
     import grpc
 
-    from quaestor_actors.operations.documents.listings import HealthDocument
+    from quaestor_actors.operations.views.documents.listings import HealthDocument
 
 EXIT_CODES = {
     HealthCheckStatus.SERVING: ExitCode.OK,

@@ -16,7 +16,7 @@ from quaestor_actors.operations.queries.server_access import ConnectionOptions
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import LoadDocument, ServiceLoadDocument
+    from quaestor_actors.operations.views.documents.listings import LoadDocument, ServiceLoadDocument
     from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 
 GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"

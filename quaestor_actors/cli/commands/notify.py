@@ -30,7 +30,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Col
 from quaestor_actors.operations.views.text import NO_VALUE
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import NotifyDocument
+    from quaestor_actors.operations.views.documents.listings import NotifyDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,7 +14,7 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_stati
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import VersionsDocument
+    from quaestor_actors.operations.views.documents.listings import VersionsDocument
 
 _PACKAGES = (
     ("quaestor", "quaestor-actors"),

@@ -26,7 +26,7 @@ from quaestor_actors.operations.views.text import format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import MemberOutput, OutputReply
-    from quaestor_actors.operations.documents.listings import LogLineFields
+    from quaestor_actors.operations.views.documents.listings import LogLineFields
 
 DEFAULT_LINE_COUNT = 100
 UNSELECTED_LINE_COUNT = 10

@@ -19,7 +19,7 @@ from quaestor_actors.operations.views.status import ClusterStatus, build_cluster
 from quaestor_actors.transport.running_clusters import find_all_orphans
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import CanarySideDocument, OrphanDocument, StatusDocument
+    from quaestor_actors.operations.views.documents.status import CanarySideDocument, OrphanDocument, StatusDocument
 
 
 def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int | None = None) -> OutputListing[Any]:

@@ -19,7 +19,7 @@ from quaestor_actors.operations.views.text import NO_VALUE
 from quaestor_actors.operations.views.top import format_decimal
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import CanarySideDocument
+    from quaestor_actors.operations.views.documents.status import CanarySideDocument
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
 _FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})

@@ -18,7 +18,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.text import format_timestamp
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import ConfigurationDocument
+    from quaestor_actors.operations.views.documents.status import ConfigurationDocument
 
 TRIAL_RESULTS = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The results of a configuration that only some members may have so far."""

@@ -27,7 +27,7 @@ from quaestor_actors.operations.views.listing import (
 from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state, format_timestamp
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import EventDocument, EventsDocument, HostEventDocument
+    from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, HostEventDocument
 
 _RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
 _SUBJECT_WIDTH = 12

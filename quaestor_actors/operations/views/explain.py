@@ -61,7 +61,7 @@ from quaestor_actors.operations.views.text import escape_unprintable, format_clo
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import (
+    from quaestor_actors.operations.views.documents.listings import (
         ExplainActorDocument,
         ExplainMemberDocument,
         HostAnswerFields,

@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.text import format_optional_timestamp
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import ExplainServiceDocument
+    from quaestor_actors.operations.views.documents.listings import ExplainServiceDocument
 
 MAX_LOCATIONS = 10
 """The maximum number of locations that the screen names."""

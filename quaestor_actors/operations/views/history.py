@@ -19,7 +19,7 @@ from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, 
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import HistoryDocument
+    from quaestor_actors.operations.views.documents.listings import HistoryDocument
 
 _IN_FORCE = "in force"
 _RESULT_COLOURS: Final = {

@@ -28,7 +28,7 @@ from quaestor_actors.operations.views.status import (
 from quaestor_actors.operations.views.text import NO_VALUE
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import HostRowDocument, HostsDocument
+    from quaestor_actors.operations.views.documents.status import HostRowDocument, HostsDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from quaestor_actors.operations.views.text import format_clock_time, format_opti
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import JobView
     from quaestor_actors.core.job.record import JobRun
-    from quaestor_actors.operations.documents.status import JobDocument, JobRunDocument
+    from quaestor_actors.operations.views.documents.status import JobDocument, JobRunDocument
 
 
 def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:

@@ -36,7 +36,7 @@ from quaestor_actors.operations.views.text import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import HostField
+    from quaestor_actors.operations.views.documents.status import HostField
 
 Row = TypeVar("Row")
 
@@ -131,7 +131,7 @@ class OutputListing(Generic[Row]):
     columns: Sequence[Column[Row]]
     rows: Sequence[Row]
     document: Mapping[str, object] | Callable[[], Mapping[str, object]]
-    """The content for JSON and YAML, of a type in `operations.documents`, or a function that builds it on demand."""
+    """The content for JSON and YAML, of a type in `views.documents`, or a function that builds it on demand."""
     header_lines: tuple[str, ...] = ()
     """The lines above the table, in the formats for people."""
     custom_lines: tuple[tuple[TextSpan, ...], ...] | None = None

@@ -20,7 +20,12 @@ from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import ActionDocument, ActionFields, PlanDocument, PlanHostField
+    from quaestor_actors.operations.views.documents.listings import (
+        ActionDocument,
+        ActionFields,
+        PlanDocument,
+        PlanHostField,
+    )
 
 _COLUMNS: tuple[Column[PlanAction], ...] = (
     Column(title="ACTION", text=lambda one: one.verb),

@@ -21,7 +21,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Col
 from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import (
+    from quaestor_actors.operations.views.documents.listings import (
         LeaseDocument,
         RegistrationDocument,
         RegistrationFields,

@@ -69,7 +69,7 @@ from quaestor_actors.operations.views.text import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import (
+    from quaestor_actors.operations.views.documents.status import (
         ActorFields,
         AgentDocument,
         CoordinationDocument,

@@ -27,7 +27,7 @@ from quaestor_actors.operations.views.status import (
 from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.status import TopDocument, TopMemberDocument
+    from quaestor_actors.operations.views.documents.status import TopDocument, TopMemberDocument
 
 _STATES_WORST_FIRST = (
     *(MemberState.FAILED, DisplayState.UNKNOWN, MemberState.BACKING_OFF, MemberState.DEGRADED, DisplayState.EJECTED),

@@ -21,7 +21,7 @@ from quaestor_actors.operations.views.listing import (
 from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import XdsClientDocument, XdsDocument
+    from quaestor_actors.operations.views.documents.listings import XdsClientDocument, XdsDocument
 
 
 class XdsClientState(StrEnum):

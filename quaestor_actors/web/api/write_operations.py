@@ -53,8 +53,8 @@ from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRe
 from quaestor_actors.web.api.responses import build_json_response
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.documents.listings import ActionDocument
-    from quaestor_actors.operations.documents.status import HostField
+    from quaestor_actors.operations.views.documents.listings import ActionDocument
+    from quaestor_actors.operations.views.documents.status import HostField
     from quaestor_actors.util.json_types import Json
     from quaestor_actors.web.documents import ChangeDocument, ErrorDocument, GoalDocument
 

@@ -14,7 +14,7 @@ from quaestor_actors.actors.messages import view
 from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.operations.documents import listings, status
+from quaestor_actors.operations.views.documents import listings, status
 from quaestor_actors.web import documents as api
 
 TYPES_BY_SCHEMA = {

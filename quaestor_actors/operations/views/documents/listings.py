@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
-from quaestor_actors.operations.documents.status import (
+from quaestor_actors.operations.views.documents.status import (
     ActorFields,
     AgentDocument,
     ClusterFields,
