@@ -40,10 +40,10 @@ class SimConnection:
         self.kv = self.lease = self.cluster = self
         self.Range = self.LeaseKeepAlive = self.MemberList = None
 
-    async def ask(self, _rpc: None, request: Any, *, timeout_s: float) -> Any:
+    async def call_unary(self, _rpc: None, request: Any, *, timeout_s: float) -> Any:
         return await Call(self.address.partition(":")[0], request, timeout_s)
 
-    ask_stream = ask
+    read_first_from_stream = call_unary
 
     async def close(self, _reason: str) -> None:
         self._on_close()

@@ -53,7 +53,7 @@ class _Arriving:
         ended.post("ended")
         self.pidfd = ended.fd
 
-    def end(self) -> DeliveryOutcome:
+    def finish(self) -> DeliveryOutcome:
         """Let the message arrive."""
         if not self._people.problem:
             self._people.messages.append(self._message)

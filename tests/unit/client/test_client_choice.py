@@ -40,7 +40,7 @@ def start(choice, affinity=None):
 
 def call(choice, affinity=None, *, fails=()):
     member = start(choice, affinity)
-    choice.end(member, has_failed=member.location.port in fails, now=0.0)
+    choice.end_call(member, has_failed=member.location.port in fails, now=0.0)
     return member.location.port
 
 
@@ -96,12 +96,12 @@ def test__method_that_becomes_slow__is_noticed_within_some_calls():
 def test__member_that_fails_at_once__gets_no_more_than_its_share_while_the_others_work():
     choice = choice_of({}, {}, {})
     members = [start(choice) for _ in range(3)]
-    choice.end(next(each for each in members if each.location.port == 0), has_failed=True, now=0.0)
+    choice.end_call(next(each for each in members if each.location.port == 0), has_failed=True, now=0.0)
     ports = []
     for _ in range(90):
         ports.append((member := start(choice)).location.port)
         if member.location.port == 0:
-            choice.end(member, has_failed=True, now=0.0)
+            choice.end_call(member, has_failed=True, now=0.0)
     assert ports.count(0) < 45
 
 
@@ -167,7 +167,7 @@ def test__long_calls__ask_a_balancer_unless_this_host_is_the_only_client(foreign
 def test__report__fits_into_a_request_and_has_each_call_once():
     choice = choice_of(*[{"host_name": "h" * 200}] * 500)
     for member in choice.listed_members:
-        choice.end(choice.start(member.location), has_failed=False, now=0.0)
+        choice.end_call(choice.start(member.location), has_failed=False, now=0.0)
     reports = [list(choice.collect_report()) for _ in range(3)]
     assert [sum(each.ended for each in report) for report in reports] == [len(reports[0]), 500 - len(reports[0]), 0]
     assert sum(each.ByteSize() for each in reports[0]) < 60_000

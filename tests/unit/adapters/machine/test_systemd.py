@@ -45,7 +45,7 @@ def manager(path: Path) -> Iterator[Manager]:
     ("notify", "expected"),
     [
         (lambda n: n.notify_ready("4/4 members serving"), "READY=1\nSTATUS=4/4 members serving"),
-        (lambda n: n.status("3/4 members serving"), "STATUS=3/4 members serving"),
+        (lambda n: n.notify_status("3/4 members serving"), "STATUS=3/4 members serving"),
         (lambda n: n.notify_reloading(), "RELOADING=1\nMONOTONIC_USEC=1234567"),
         (lambda n: n.notify_stopping("SIGTERM"), "STOPPING=1\nSTATUS=SIGTERM"),
         (lambda n: n.ping_watchdog(), "WATCHDOG=1"),

@@ -81,7 +81,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(host_rollout, "read_own_host_name", lambda _: "a2")
     monkeypatch.setattr(host_rollout, "ask_hosts", made.ask)
     for module in (host_rollout, polling):
-        monkeypatch.setattr(module, "ask_status", made.status)
+        monkeypatch.setattr(module, "fetch_host_views", made.status)
     monkeypatch.setattr(following, "find_running_cluster", Path)
     monkeypatch.setattr("sys.stdin", io.StringIO())
     return made

@@ -90,7 +90,7 @@ class Host:
     def __post_init__(self) -> None:
         now = self.store.now
         kept_incarnations = self.after.state.kept_incarnations if self.after else {}
-        leases = {"lease": self.lease, "former": self.former}
+        leases = {"lease": self.lease, "previous_lease": self.former}
         self.state = registrar.create_registrar(
             now=now, fallback=self.fallback, kept_incarnations=kept_incarnations, **leases
         )
