@@ -8,11 +8,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from quaestor_actors.config.agent_hosts import resolve_host_names
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.models import ActorKeys
 from quaestor_actors.config.keys.plain_data import read_plain_data
 from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.core.keys.cluster import ActorKeys
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import list_missing_capabilities, select_actor_hosts
@@ -25,9 +26,9 @@ if TYPE_CHECKING:
 
     from quaestor_actors.config.hosts import ConfiguredHosts
     from quaestor_actors.config.keys.entries import KeyEntry
-    from quaestor_actors.config.keys.models import ClusterKeys
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
+    from quaestor_actors.core.keys.cluster import ClusterKeys
 
 _IMPORT_TIMEOUT_S: Final = 10.0
 """The seconds allowed for importing an actor's class. Imports should take far less."""
@@ -85,7 +86,9 @@ def _read_actor(
             section.place.with_path(section.format_key_path("class")), "missing; write package.module:Class"
         )
     _check_restarts(section, report)
-    spec = ActorSpec(
+    spec = build_spec(
+        ActorSpec,
+        keys,
         name=name,
         class_name=keys.class_name or "",
         folder=str(directory.absolute()),
@@ -95,9 +98,7 @@ def _read_actor(
         else {},
         hosts=_read_actor_hosts(section, hosts, report),
         requires=tuple(dict.fromkeys(keys.requires)),
-        restart=keys.restart,
         intensity=None if keys.intensity is None else Intensity(limit=keys.intensity, period_s=keys.period_seconds),
-        essential=keys.essential,
     )
     _check_requirements(spec, section, hosts, report)
     if len(report.errors) > before or section.invalid_keys or not _may_run_on_this_host(spec, hosts):

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.registered_host import is_registered
 from quaestor_actors.config.keys.entries import KeyEntry
-from quaestor_actors.config.keys.models import FloatingKeys
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import read_section
+from quaestor_actors.core.keys.agent import FloatingKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, Floating, ShutdownAction
 
 if TYPE_CHECKING:
@@ -115,10 +116,10 @@ def _apply_floating(
     prefer: tuple[str, ...] = ()
     if "prefer" in inner.entries:
         prefer = resolve_host_names(inner.entries["prefer"], inner.keys.prefer, hosts, report)
-    floating = Floating(agent=agent.agent_type, count=inner.keys.count, spread=inner.keys.spread, prefer=prefer)
+    floating = build_spec(Floating, inner.keys, agent=agent.agent_type, count=inner.keys.count, prefer=prefer)
     if agent.is_builtin_balancer:
         return agent
-    keys = section.keys.model_copy(update={"process_count": floating.count})
+    keys = section.keys.with_values(process_count=floating.count)
     # With a wrong count, the right number of ports is unknown.
     broken = section.invalid_keys | ({"processCount"} if "count" in inner.invalid_keys else set())
     return replace(agent, section=replace(section, keys=keys, invalid_keys=broken), floating_spec=floating)
@@ -130,9 +131,7 @@ def _with_own_address(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSecti
     is_own_given = "hostName" in section.entries.keys() | section.invalid_keys
     if hosts.own_host is None or is_own_given or not (is_registered(agent) or agent.is_builtin_balancer):
         return agent
-    return replace(
-        agent, section=replace(section, keys=section.keys.model_copy(update={"host_name": hosts.own_host.address}))
-    )
+    return replace(agent, section=replace(section, keys=section.keys.with_values(host_name=hosts.own_host.address)))
 
 
 def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
@@ -161,7 +160,7 @@ def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: Confi
             report.add_error(section.entries["hosts"].locate_item(at), hosts.describe_unknown_host(written))
     is_here = hosts.own_host is not None and (not is_managed or hosts.own_host.name in names)
     count = keys.process_count if is_here else 0
-    keys = keys.model_copy(update={"hosts": tuple(addresses), "process_count": count})
+    keys = keys.with_values(hosts=tuple(addresses), process_count=count)
     return replace(
         agent, section=replace(section, keys=keys), hosts=tuple(names) if is_managed else (), runs_on_this_host=is_here
     )

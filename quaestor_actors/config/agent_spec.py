@@ -10,15 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.probing import parse_assume_healthy
-from quaestor_actors.config.checks.supervision import build_backoff
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.value_rules import MANUAL_SCHEDULE
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
-from quaestor_actors.core.restart import Intensity, RestartType
+from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.spec import (
-    BYTES_PER_MEGABYTE,
     KEY_VALUE_STORE,
-    SECONDS_PER_HOUR,
     AgentSpec,
     Condition,
     JobSpec,
@@ -37,7 +35,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.config.checks.process import MemberProgram
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.keys.models import AgentKeys
+    from quaestor_actors.core.keys.agent import AgentKeys
 
 
 def build_agent_spec(
@@ -62,41 +60,31 @@ def build_agent_spec(
         tls: the certificates for connections to members; None: the system's roots.
     """
     keys = agent.section.keys
-    return AgentSpec(
+    is_job = keys.schedule is not None
+    return build_spec(
+        AgentSpec,
+        keys,
         agent_type=agent.agent_type,
         executable=None if executable is None else executable.path,
         places=() if executable is None else executable.candidate_paths,
-        arguments=keys.command_line_arguments,
-        environment=tuple(keys.environment_variables.items()),
         process_count=process_count,
         hosts=agent.hosts,
         floating=agent.floating_spec,
         numbers=None if agent.floating_spec is None else (),
-        ports=keys.ports,
-        host_name=keys.host_name,
-        use_tls=keys.use_tls,
         tls=tls or ClientTls(),
-        service_names=keys.service_names,
         working_directory=working_directory,
-        user=keys.user,
-        umask=keys.umask,
-        rlimits=tuple(keys.rlimits.items()),
-        memory_limit_bytes=keys.memory_limit_megabytes * BYTES_PER_MEGABYTE or None,
-        cpu_limit=keys.cpu_limit or None,
-        output=OutputSpec(max_bytes=keys.log_max_megabytes * BYTES_PER_MEGABYTE, files=keys.log_files),
+        # The caller reads the files of `envFile`, for members that start on this host.
+        secrets=(),
+        output=build_spec(OutputSpec, keys),
         probe=_build_probe_spec(keys, environ=environ),
-        startup_deadline_s=keys.startup_wait_seconds,
-        start_concurrency=keys.start_concurrency,
         depends_on=depends_on,
         restart=_build_restart_spec(keys),
-        stop=_build_stop_spec(keys),
-        recycling=_build_recycling_spec(keys),
-        never_run_twice=keys.never_run_twice,
-        job=_build_job_spec(keys),
-        max_run_s=keys.max_run_seconds if keys.schedule is None else None,
-        essential=keys.essential,
-        significant=keys.significant,
-        exclude_from_registry=keys.exclude_from_service_registry,
+        stop=build_spec(StopSpec, keys),
+        recycling=build_spec(RecyclingSpec, keys),
+        job=build_spec(JobSpec, keys, schedule=None if keys.schedule == MANUAL_SCHEDULE else keys.schedule)
+        if is_job
+        else None,
+        max_run_s=None if is_job else keys.max_run_seconds,
         # Another host may start a floating member as soon as this cluster stops.
         shutdown_action=ShutdownAction(keys.cluster_shutdown_action)
         if agent.floating_spec is None
@@ -113,54 +101,16 @@ def _build_probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSp
     """
     if keys.schedule is not None or parse_assume_healthy(keys.environment_variables) or parse_assume_healthy(environ):
         return ProbeSpec(kind=ProbeKind.NONE)
-    return ProbeSpec(
-        kind=keys.probe,
-        path=keys.probe_path,
-        command=keys.probe_command,
-        interval_s=keys.probe_interval_seconds,
-        timeout_s=keys.probe_timeout_seconds,
-        failure_threshold=keys.failure_threshold,
-        busy_s=keys.max_busy_seconds,
-    )
+    return build_spec(ProbeSpec, keys)
 
 
 def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
-    """Return the restart rules of an agent."""
-    intensity = None
-    if keys.intensity is not None:
-        intensity = Intensity(limit=keys.intensity, period_s=keys.period_seconds)
-    return RestartSpec(
+    return build_spec(
+        RestartSpec,
+        keys,
         type=keys.restart if keys.schedule is None else RestartType.TEMPORARY,
-        strategy=keys.strategy,
-        intensity=intensity,
-        backoff=build_backoff(keys),
-        auto_shutdown=keys.auto_shutdown,
-    )
-
-
-def _build_job_spec(keys: AgentKeys) -> JobSpec | None:
-    if keys.schedule is None:
-        return None
-    return JobSpec(
-        schedule=None if keys.schedule == MANUAL_SCHEDULE else keys.schedule,
-        time_zone=keys.time_zone,
-        missed=keys.missed_runs,
-        overlapping=keys.overlapping_runs,
-        max_run_s=keys.max_run_seconds,
-    )
-
-
-def _build_stop_spec(keys: AgentKeys) -> StopSpec:
-    return StopSpec(signal=keys.stop_signal, drain_s=keys.drain_seconds, deadline_s=keys.max_shutdown_time_seconds)
-
-
-def _build_recycling_spec(keys: AgentKeys) -> RecyclingSpec:
-    return RecyclingSpec(
-        interval_s=keys.recycling_interval_hours * SECONDS_PER_HOUR,
-        memory_bytes=keys.recycling_memory_megabytes * BYTES_PER_MEGABYTE,
-        max_unavailable=keys.max_unavailable,
-        max_surge=keys.max_surge,
-        settle_s=keys.settle_seconds,
+        intensity=None if keys.intensity is None else Intensity(limit=keys.intensity, period_s=keys.period_seconds),
+        backoff=build_spec(Backoff, keys),
     )
 
 

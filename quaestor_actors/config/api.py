@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 from quaestor_actors.config.checks.certificate import check_certificate
 from quaestor_actors.config.checks.ports import PortClaim
 from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
-from quaestor_actors.config.keys.models import ApiKeys, ClusterKeys
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.server import read_server_section
 from quaestor_actors.core.access.api_access import find_unknown_agents
+from quaestor_actors.core.keys.cluster import ApiKeys, ClusterKeys
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.util.paths import make_absolute
 from quaestor_actors.util.secret_file import PRIVATE_RULES
@@ -39,10 +40,10 @@ def read_api(
         return None, ()
     keys = section.keys
     certificate, key = check_certificate(section, directory=directory, report=report)
-    spec = ApiSpec(
+    spec = build_spec(
+        ApiSpec,
+        keys,
         port=section.keys.port,
-        host=keys.host,
-        host_names=keys.host_names,
         certificate=certificate,
         private_key_file=key,
         tokens_file=_check_tokens_file(section, names, directory, report),

@@ -20,7 +20,7 @@ from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.discovery import read_dns, read_xds
 from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
 from quaestor_actors.config.keys.agents import AgentSection, read_agents
-from quaestor_actors.config.keys.models import LoadBalancerKeys
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.original_project import translate_original_keys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.loaded import LoadedCluster
@@ -37,6 +37,7 @@ from quaestor_actors.config.store import (
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE
+from quaestor_actors.core.keys.balancer import LoadBalancerKeys
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import (
     KEY_VALUE_STORE,
@@ -166,17 +167,11 @@ def read_balancer(
     dns, claims_of_dns = read_dns(section, report)
     _check_ports(section, agents, report, (*claims_of_metrics, *claims_of_xds, *claims_of_dns))
     services, service_places = read_services(section, report)
-    spec = BalancerSpec(
-        host_name=section.keys.host_name,
-        port=section.keys.port,
-        frontends=section.keys.frontends,
+    spec = build_spec(
+        BalancerSpec,
+        section.keys,
         certificate=certificate,
         private_key_file=key,
-        enforce_mutual_tls=section.keys.enforce_mutual_tls,
-        response_timeout_s=section.keys.service_response_timeout_seconds,
-        recently_used_timeout_s=section.keys.recently_used_timeout_seconds,
-        ranking=section.keys.ranking,
-        load_report_max_age_s=section.keys.load_report_max_age_seconds,
         ca_certificate_file=ca_file,
         xds=xds,
         dns=dns,

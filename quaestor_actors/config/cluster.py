@@ -47,7 +47,7 @@ from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
 from quaestor_actors.config.keys.defaults import read_defaults
 from quaestor_actors.config.keys.entries import KeyEntry
-from quaestor_actors.config.keys.models import ClusterKeys, LoadBalancerKeys
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.original_project import translate_original_keys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.loaded import LoadedCluster
@@ -62,6 +62,8 @@ from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.agent.known_programs import describe_successor_risk
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
+from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import (
     BALANCER_SERVICE,
@@ -539,18 +541,15 @@ def _build_cluster_spec(
     stores: tuple[StoreSpec, ...],
 ) -> ClusterSpec:
     keys = section.keys
-    return ClusterSpec(
+    return build_spec(
+        ClusterSpec,
+        keys,
         name=keys.name or "",
-        heartbeat_interval_s=keys.heart_beat_interval_seconds,
-        response_timeout_s=keys.member_response_time_out_seconds,
-        shutdown_deadline_s=keys.member_max_shutdown_time_seconds,
-        startup_retries=keys.member_max_startup_retries,
-        strategy=keys.strategy,
+        # These count only together with `hosts`; see `_with_host_settings`.
+        allowed_networks=(),
+        cookie_file=None,
         intensity=Intensity(limit=keys.intensity, period_s=keys.period_seconds),
-        auto_shutdown=keys.auto_shutdown,
         log_level=keys.log_level.value,
-        apply_changes=keys.apply_changes,
-        failed_change=keys.failed_change,
         agents=agents,
         balancer=balancer,
         stores=stores,

@@ -7,8 +7,8 @@ import json
 import unicodedata
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.keys.models import KEY_MODELS
 from quaestor_actors.config.yaml.values import parse_boolean, to_plain_value
+from quaestor_actors.core.keys.sections import KEY_SECTIONS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -21,7 +21,7 @@ _DIGEST_LENGTH: Final = 12
 """The hex digits of a digest: enough to tell apart all configurations that one cluster will ever have."""
 
 _BOOLEAN_KEYS: Final = frozenset(
-    str(info.alias).lower() for kind in KEY_MODELS for info in kind.model_fields.values() if info.annotation is bool
+    key.name.lower() for kind in KEY_SECTIONS for key in kind.list_keys() if isinstance(key.default, bool)
 )
 
 _USER_MAPPING_KEYS: Final = frozenset({"environmentvariables", "settings"})

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.ports import PortClaim
-from quaestor_actors.config.keys.models import DnsKeys, LoadBalancerKeys, XdsKeys
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.server import read_server_section
+from quaestor_actors.core.keys.balancer import DnsKeys, LoadBalancerKeys, XdsKeys
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ def read_xds(
     claim = PortClaim(
         owner="xds", host_name=section.keys.host_name, port=inner.keys.port, place=inner.locate_key("port")
     )
-    return XdsSpec(port=inner.keys.port), (claim,)
+    return build_spec(XdsSpec, inner.keys, port=inner.keys.port), (claim,)
 
 
 def read_dns(
@@ -36,4 +37,4 @@ def read_dns(
         return None, ()
     keys = inner.keys
     claim = PortClaim(owner="dns", host_name=keys.host, port=inner.keys.port, place=inner.locate_key("port"))
-    return DnsSpec(port=inner.keys.port, host=keys.host, domain=keys.domain), (claim,)
+    return build_spec(DnsSpec, keys, port=inner.keys.port), (claim,)

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import PortClaim
 from quaestor_actors.config.checks.this_host import NotThisHostError, identify_this_host, list_local_addresses
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.models import ClusterKeys, HostKeys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.core.keys.cluster import ClusterKeys, HostKeys
 from quaestor_actors.core.spec import HostSpec
 
 if TYPE_CHECKING:
@@ -82,10 +83,11 @@ def read_hosts(
             )
     valid_hosts = {name: host for name, host in found.items() if "address" in host.entries and not host.invalid_keys}
     specs = tuple(
-        HostSpec(
+        build_spec(
+            HostSpec,
+            host.keys,
             name=name,
             address=host.keys.address or "",
-            admin_port=host.keys.admin_port,
             capabilities=tuple(dict.fromkeys(host.keys.capabilities)),
         )
         for name, host in valid_hosts.items()

@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.ports import PortClaim
-from quaestor_actors.config.keys.models import ClusterKeys, LoadBalancerKeys, MetricsKeys
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.server import read_server_section
+from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+from quaestor_actors.core.keys.cluster import ClusterKeys, MetricsKeys
 from quaestor_actors.core.spec import MetricsSpec
 
 if TYPE_CHECKING:
@@ -23,4 +25,4 @@ def read_metrics(
         return None, ()
     place = inner.locate_key("port")
     claim = PortClaim(owner="the metrics", host_name=inner.keys.host, port=inner.keys.port, place=place)
-    return MetricsSpec(host=inner.keys.host, port=inner.keys.port), (claim,)
+    return build_spec(MetricsSpec, inner.keys, port=inner.keys.port), (claim,)

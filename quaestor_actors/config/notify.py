@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
 from quaestor_actors.config.checks.process import ExecutableNotUsableError, find_executable
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.models import MailKeys, NotifyKeys, WebhookKeys
 from quaestor_actors.config.keys.plain_data import read_plain_data
 from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.core.alerts.placeholders import (
@@ -21,6 +21,7 @@ from quaestor_actors.core.alerts.placeholders import (
     parse_secrets,
     strip_placeholders,
 )
+from quaestor_actors.core.keys.notify import MailKeys, NotifyKeys, WebhookKeys
 from quaestor_actors.core.secrets.configuration_masking import mask_secrets
 from quaestor_actors.core.spec import IncidentKind, MailSpec, ReceiverSpec, WebhookSpec
 from quaestor_actors.util.paths import make_absolute
@@ -29,9 +30,9 @@ from quaestor_actors.util.secret_file import PRIVATE_RULES
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from quaestor_actors.config.keys.models import ClusterKeys
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport
+    from quaestor_actors.core.keys.cluster import ClusterKeys
 
 _DELIVERY_KEYS: Final = ("program", "webhook", "mail")
 _URL_TOKEN_PATTERN: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
@@ -69,7 +70,9 @@ def read_notify(
             found = f"found {' and '.join(ways)}; give each a receiver of its own" if ways else "found none"
             report.add_error(section.place, f"expected one of program, webhook and mail, {found}")
         keys = section.keys
-        receiver = ReceiverSpec(
+        receiver = build_spec(
+            ReceiverSpec,
+            keys,
             name=name,
             program=_read_program(section, directory, links, search_path, report),
             webhook=_read_webhook(section, report),
@@ -77,7 +80,6 @@ def read_notify(
             secrets_file=None if keys.secrets_file is None else make_absolute(directory / keys.secrets_file),
             incidents=keys.incidents or tuple(IncidentKind),
             agents=_read_agent_filter(section, subjects, report),
-            unhealthy_s=keys.unhealthy_seconds,
         )
         _check_secrets(receiver, section, report)
         receivers.append(receiver)
@@ -133,7 +135,7 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
                 report.warn(
                     inner.locate_key(key), "has a secret; write it into secretsFile, and {secret:NAME} in its place"
                 )
-    return WebhookSpec(url=keys.url or "", headers=tuple(keys.headers.items()), body=data)
+    return build_spec(WebhookSpec, keys, url=keys.url or "", body=data)
 
 
 def _find_misspelt_placeholder(text: str) -> str:
@@ -158,14 +160,7 @@ def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> Mail
         report.add_error(
             inner.locate_key("user" if keys.user else "password"), "authentication needs both user and password"
         )
-    return MailSpec(
-        host=keys.host or "",
-        port=keys.port,
-        sender=keys.sender or "",
-        to=keys.to,
-        user=keys.user,
-        password=keys.password,
-    )
+    return build_spec(MailSpec, keys, host=keys.host or "", sender=keys.sender or "", to=keys.to)
 
 
 def _check_secrets(receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport) -> None:

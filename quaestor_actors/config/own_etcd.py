@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Final
 import yaml
 
 from quaestor_actors.config.keys.agents import AgentSection
-from quaestor_actors.config.keys.models import AgentKeys, EtcdKeys
 from quaestor_actors.config.keys.sections import ConfigSection, read_section
+from quaestor_actors.core.keys.agent import AgentKeys
+from quaestor_actors.core.keys.cluster import EtcdKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE
 
 if TYPE_CHECKING:
@@ -17,8 +18,8 @@ if TYPE_CHECKING:
 
     from quaestor_actors.config.hosts import ConfiguredHosts
     from quaestor_actors.config.keys.entries import KeyEntry
-    from quaestor_actors.config.keys.models import ClusterKeys
     from quaestor_actors.config.yaml.report import ConfigReport
+    from quaestor_actors.core.keys.cluster import ClusterKeys
 
 MAX_ETCD_HOSTS: Final = 5
 """The maximum number of etcd hosts. Each write waits for a majority, so etcd's makers advise no more."""
@@ -39,7 +40,7 @@ def with_own_etcd(
             report.add_error(agent.type_place, f"clusterConfig.etcd in {where} runs etcd already; remove one of them")
             return agents
     given = read_section(entry.node if cluster.keys.etcd else None, EtcdKeys, report=report, place=entry.value_place)
-    entries, values = dict(given.entries), given.keys.model_dump(exclude={"port"}, exclude_unset=True)
+    entries, values = dict(given.entries), {name: value for name, value in vars(given.keys).items() if name != "port"}
     if "port" in entries:
         entries["ports"] = _to_list_entry(entries.pop("port"), [given.entries["port"].node])
         values["ports"] = (given.keys.port,)
@@ -54,7 +55,7 @@ def with_own_etcd(
             report.add_error(
                 entry.key_place, f"{len(names)} hosts are too many for etcd; name three or five: etcd: {{hosts: [...]}}"
             )
-    keys = AgentKeys().model_copy(update={**values, "use_tls": True, "startup_wait_seconds": ETCD_STARTUP_DEADLINE_S})
+    keys = AgentKeys(**values, use_tls=True, startup_wait_seconds=ETCD_STARTUP_DEADLINE_S)
     section = ConfigSection(keys=keys, entries=entries, invalid_keys=given.invalid_keys, place=entry.value_place)
     return (
         AgentSection(section=section, agent_type=KEY_VALUE_STORE, type_place=entry.key_place, has_cookie_tls=True),

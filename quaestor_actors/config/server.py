@@ -5,8 +5,8 @@ from __future__ import annotations
 from importlib.metadata import PackageNotFoundError, distribution
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quaestor_actors.config.keys.models import SectionKeys
 from quaestor_actors.config.keys.sections import ConfigSection, read_section
+from quaestor_actors.core.keys.declaration import SectionKeys
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport

@@ -5,9 +5,10 @@ from __future__ import annotations
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.models import BalancingKeys, LoadBalancerKeys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
+from quaestor_actors.core.keys.balancer import BalancingKeys, LoadBalancerKeys
 from quaestor_actors.core.spec import ServiceSpec
 
 if TYPE_CHECKING:
@@ -39,14 +40,7 @@ def read_services(
             report.add_error(section.locate_key("sameHostFirst"), message)
         if "xdsRetries" in section.entries and "xds" not in {*balancer.entries, *balancer.invalid_keys}:
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
-        service = ServiceSpec(
-            name=name,
-            affinity_key=keys.affinity_key,
-            same_host_first=keys.same_host_first,
-            slow_start_s=keys.slow_start_seconds,
-            request_capacity=keys.request_capacity,
-            xds_retries=keys.xds_retries,
-        )
+        service = build_spec(ServiceSpec, keys, name=name)
         places[name] = inner.key_place
         if service != ServiceSpec(name=name):
             services.append(service)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from quaestor_actors.config.keys.models import AgentKeys
+    from quaestor_actors.core.keys.agent import AgentKeys
     from quaestor_actors.core.spec import AgentSpec
 
 _PBKDF2_ITERATIONS: Final = 50_000

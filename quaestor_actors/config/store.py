@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import is_same_host, normalize_host_name
 from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
 from quaestor_actors.core.location import ClientTls, join_address
@@ -118,14 +119,12 @@ def build_store_spec(
     if not has_etcd_client():
         message = "the package etcd-sdk-python is missing; run: pip install 'quaestor-actors[etcd]'"
         report.add_error(agent.type_place, message)
-    keys = agent.section.keys
-    return StoreSpec(
+    return build_spec(
+        StoreSpec,
+        agent.section.keys,
         endpoints=addresses,
-        use_tls=keys.use_tls,
         tls=tls,
-        user=keys.store_user,
         password_file=_check_credentials(agent, directory=directory, environ=environ, report=report),
-        lease_ttl_s=keys.lease_ttl_seconds,
     )
 
 

@@ -36,6 +36,9 @@ UNLIMITED = -1
 BYTES_PER_MEGABYTE = 1_000_000
 SECONDS_PER_HOUR = 3600
 
+MAX_MEMBERS = 10_000
+"""The largest number of members of one agent on one host."""
+
 ADMIN_PORT = 7071
 """The default port on which a host's actors accept messages from other hosts."""
 
@@ -226,7 +229,7 @@ class Floating:
 class AgentSpec:
     """One kind of service, and how many processes of it run.
 
-    A field that a process is started with also belongs into `core.agent.launch.LaunchSpec`.
+    `core.keys.agent` declares which key fills a field, and whether a change of it replaces the members.
     """
 
     agent_type: str

@@ -20,7 +20,7 @@ import subprocess
 import sys
 import uuid
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import spawning
@@ -41,6 +41,15 @@ from quaestor_actors.util.directory_names import find_replaced_cwd, find_retarge
 from quaestor_actors.util.mounts import is_on_root_disk
 
 _PRIVATE_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
+_POSIX_SPAWN_FIELDS = frozenset(
+    {
+        *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
+        *("environment", "secrets", "token"),
+        # These take effect through the account and through `control_group`.
+        *("user", "memory_limit_bytes", "cpu_limit"),
+    }
+)
+"""The fields of `LaunchSpec` that need no fork. A start that sets any other field takes `_start_with_popen`."""
 _STDERR = 2
 _POLL_INTERVAL_S = 0.01
 _MAX_SHEBANG_BYTES = 256
@@ -319,12 +328,10 @@ def _open_log(path: Path) -> int:
 
 
 def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
+    """Return whether a start keeps the user, and sets no field but those that posix_spawn(3) is known to apply."""
+    others = (each for each in fields(spec) if each.name not in _POSIX_SPAWN_FIELDS)
     changes_user = account is not None and not account.is_current_user
-    return not changes_user and spec.working_directory is None and spec.umask is None and not _has_limits(spec)
-
-
-def _has_limits(spec: LaunchSpec) -> bool:
-    return bool(spec.rlimits) or spec.control_group is not None
+    return not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
 
 
 def _start_on_thread(
@@ -446,7 +453,7 @@ def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Ca
     Set on the supervisor, they would bind the supervisor, hard limits for good. The function also changes the user,
     because only root may raise a hard limit, and only the cluster's user may enter the control group.
     """
-    if not _has_limits(spec):
+    if not spec.rlimits and spec.control_group is None:
         return None
     limits = tuple((_get_rlimit_constant(name), value) for name, value in spec.rlimits)
 

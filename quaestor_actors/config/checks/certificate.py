@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
 from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
 from quaestor_actors.config.checks.windows import is_in_certificate_store, to_linux_path
-from quaestor_actors.config.keys.models import SectionKeys
 from quaestor_actors.config.yaml.report import escape_unprintable
+from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.util.paths import make_absolute, seems_to_exist
 from quaestor_actors.util.pem import (
@@ -29,9 +29,10 @@ if TYPE_CHECKING:
     from cryptography import x509
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.keys.models import ApiKeys, LoadBalancerKeys
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
+    from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+    from quaestor_actors.core.keys.cluster import ApiKeys
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 

@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-    from quaestor_actors.config.keys.models import ClusterKeys
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
+    from quaestor_actors.core.keys.cluster import ClusterKeys
 
 COOKIE_BYTES: Final = 32
 """The length of a cookie, which is that of the key derived from it."""

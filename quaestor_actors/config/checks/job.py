@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.keys.models import JOB_KEYS, SERVICE_KEYS
+from quaestor_actors.core.keys.agent import JOB_KEYS, SERVICE_KEYS
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.keys.models import PROBE_KEYS
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
+from quaestor_actors.core.keys.agent import PROBE_KEYS
 from quaestor_actors.core.probe import ProbeKind
 
 if TYPE_CHECKING:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, RestartType
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from quaestor_actors.config.keys.agents import AgentSection
-    from quaestor_actors.config.keys.models import AgentKeys, ClusterKeys
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport
+    from quaestor_actors.core.keys.agent import AgentKeys
+    from quaestor_actors.core.keys.cluster import ClusterKeys
 
 _SHORTEST_JITTER_SAMPLE: Final = 0.0
 """The random number that gives the shortest backoff delay."""
@@ -97,7 +99,7 @@ def _warn_of_unreachable_intensity(section: ConfigSection[AgentKeys], report: Co
 
 def _count_max_restarts(limit: int, keys: AgentKeys) -> int:
     """Return the number of restarts within the period if every member ends at once; stop counting above the limit."""
-    backoff = build_backoff(keys)
+    backoff = build_spec(Backoff, keys)
     restarts, elapsed_s = 1, 0.0
     while restarts * keys.process_count <= limit:
         # A restart counts from the moment when it is due, so the delay before it decides whether it is in the period.
@@ -125,14 +127,3 @@ def check_auto_shutdown(
             cluster.locate_key("autoShutdown"),
             "has no effect, because no agent is significant; set significant: true on one",
         )
-
-
-def build_backoff(keys: AgentKeys) -> Backoff:
-    """Return the backoff settings for an agent's restarts."""
-    return Backoff(
-        initial_s=keys.backoff_initial_seconds,
-        factor=keys.backoff_factor,
-        cap_s=keys.backoff_max_seconds,
-        jitter=keys.backoff_jitter,
-        stable_s=keys.stable_seconds,
-    )

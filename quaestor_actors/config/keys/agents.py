@@ -11,10 +11,10 @@ import yaml
 
 from quaestor_actors.config.keys.defaults import with_defaults
 from quaestor_actors.config.keys.entries import KeyEntry, join_key_path
-from quaestor_actors.config.keys.models import AgentKeys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.keys.value_rules import find_name_error
 from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null
+from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.spec import LOAD_BALANCER, Floating
 
 if TYPE_CHECKING:

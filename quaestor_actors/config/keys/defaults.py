@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.keys.models import JOB_KEYS, PROBE_KEYS, SERVICE_KEYS, AgentKeys
 from quaestor_actors.config.keys.sections import read_section
 from quaestor_actors.config.yaml.lists import to_list_node
 from quaestor_actors.config.yaml.values import is_null, parse_boolean
+from quaestor_actors.core.keys.agent import JOB_KEYS, PROBE_KEYS, SERVICE_KEYS, AgentKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:

@@ -19,11 +19,12 @@ from quaestor_actors.config.keys.messages import (
     guess_intended_key,
     suggest_key_syntax,
 )
-from quaestor_actors.config.keys.models import SectionKeys
 from quaestor_actors.config.keys.unintended_values import warn_of_unintended_values
+from quaestor_actors.config.keys.validation import validate_keys
 from quaestor_actors.config.yaml.lists import expand_port_ranges, to_list_node
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import Value, describe_node, is_null, to_plain_value
+from quaestor_actors.core.keys.declaration import SectionKeys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -105,11 +106,11 @@ def read_section(
     place: PlaceInFile,
     add_defaults: Callable[[dict[str, KeyEntry]], dict[str, KeyEntry]] = dict,
 ) -> ConfigSection[KeysT]:
-    """Read a mapping with the keys of a model; a node of None reads as an empty mapping.
+    """Read a mapping with the declared keys; a node of None reads as an empty mapping.
 
     Args:
         node: the mapping.
-        kind: the model.
+        kind: the class that declares the keys.
         report: collects the errors.
         place: the place of the mapping in the file.
         add_defaults: returns the entries of the mapping together with those that it gets from elsewhere.
@@ -134,7 +135,7 @@ def read_section(
         if key not in entries and join_key_path(place.path, key) in report.misspelt_paths
     }
     usable = {key: value for key, value in values.items() if key not in broken}
-    return ConfigSection(keys=kind.model_validate(usable), entries=entries, invalid_keys=broken, place=place)
+    return ConfigSection(keys=validate_keys(kind, usable), entries=entries, invalid_keys=broken, place=place)
 
 
 def _should_keep_as_text(key: str, node: yaml.Node) -> bool:
@@ -186,9 +187,9 @@ def _iter_names(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceIn
 def _report_wrong_values(
     kind: type[KeysT], values: dict[str, Value], *, entries: dict[str, KeyEntry], report: ConfigReport
 ) -> frozenset[str]:
-    """Report values that break the rules of the model, and return their keys."""
+    """Report values that break the rules of their types, and return their keys."""
     try:
-        kind.model_validate(values)
+        validate_keys(kind, values)
     except ValidationError as errors:
         # Links to pydantic's documentation do not help the authors of YAML files.
         details = errors.errors(include_url=False)

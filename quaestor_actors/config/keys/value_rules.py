@@ -1,4 +1,4 @@
-"""The rules for single values, as types for the keys of both files.
+"""The rules for the types of `quaestor_actors.core.keys.value_types`, as validators of pydantic.
 
 A broken rule gives the expected value; `quaestor_actors.config.keys.messages` adds the value in the file.
 """
@@ -13,13 +13,14 @@ import shlex
 import signal
 import time
 import zoneinfo
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC
 from difflib import get_close_matches
 from enum import StrEnum
 from functools import cache
-from typing import Annotated, Final
+from types import GenericAlias, UnionType
+from typing import Annotated, Final, Union, get_args, get_origin
 
 from cronsim import CronSimError
 from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator
@@ -27,9 +28,9 @@ from pydantic_core import PydanticCustomError
 
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.values import format_safe_excerpt, parse_boolean, parse_number
-from quaestor_actors.core.changes.scaling import MAX_MEMBERS
 from quaestor_actors.core.job.schedule import CRON_FIELD_COUNT, find_next_time
-from quaestor_actors.core.spec import UNLIMITED, Condition
+from quaestor_actors.core.keys import value_types
+from quaestor_actors.core.spec import UNLIMITED
 
 RLIMIT_NAMES: Final = tuple(
     name.removeprefix("RLIMIT_").lower() for name in dir(resource) if name.startswith("RLIMIT_")
@@ -49,35 +50,21 @@ _CRON_NICKNAMES: Final = {
 }
 """The cron expression for each nickname, as in crontab(5)."""
 
-# The longest wait for every timer of the platform: poll() counts milliseconds in 32 bits.
-_MAX_SECONDS = 2_000_000
-_MAX_HOURS = 1_000_000
 # A worker accepts watches from as many balancer processes.
 MAX_FRONTENDS = 64
-_MAX_PROCESSES = MAX_MEMBERS
-_MAX_RETRIES = 1_000_000_000
-_MAX_RESTARTS = 100_000
-# After 64 delays the product still fits into a float.
-_MAX_BACKOFF_FACTOR = 1000
-_MAX_CHECKS = 1_000_000
-_MAX_MEGABYTES = 1_000_000_000
+MAX_PORT = 65535
 # The kernel's least quota is 1 ms, and its period is 100 ms.
 _MIN_CPUS = 0.01
-_MAX_CPUS = 10_000
-_MAX_FILES = 1000
-_MAX_CAPACITY = 1_000_000
-# gRPC makes five attempts at most.
-_MAX_XDS_RETRIES = 4
 _MAX_RLIMIT = 2**63 - 1
 _MAX_UMASK = 0o777
 _MAX_DOMAIN_LENGTH = 100
 """The maximum length of the domain. A DNS name has 253 characters at most, including scope and service."""
 _DNS_LABEL_PATTERN = r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?"
-# With less, a machine would lose its leases in a short pause. With more, clients would get dead hosts for too long.
-_MIN_LEASE_SECONDS = 2
-_MAX_LEASE_SECONDS = 3600
 _BROADCAST = ipaddress.IPv4Address("255.255.255.255")
 _ENDPOINT_PATTERN = r"(?:(?P<name>[^\[\]/:\s]+)|\[(?P<ip6>[0-9A-Fa-f:.]+)\]):(?P<port>\d{1,5})"
+_IDENTIFIER_PATTERN = r"[A-Za-z_]\w*"
+_DOTTED_NAME_PATTERN = rf"{_IDENTIFIER_PATTERN}(?:\.{_IDENTIFIER_PATTERN})*"
+_CLASS_NAME_PATTERN = rf"{_DOTTED_NAME_PATTERN}:{_DOTTED_NAME_PATTERN}"
 
 
 def _build_rule_error(sentence: str) -> PydanticCustomError:
@@ -133,8 +120,8 @@ def _to_optional_mapping(value: object) -> object:
 
 
 def _validate_port(number: int) -> int:
-    if not 1 <= number <= 65535:  # noqa: PLR2004 - the bounds of TCP ports
-        raise _build_rule_error(f"expected a port from 1 to 65535, found {format_safe_excerpt(str(number))}")
+    if not 1 <= number <= MAX_PORT:
+        raise _build_rule_error(f"expected a port from 1 to {MAX_PORT}, found {format_safe_excerpt(str(number))}")
     return number
 
 
@@ -188,9 +175,14 @@ def _validate_capability(text: str) -> str:
 
 
 def _validate_class_name(text: str) -> str:
-    name = r"[A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*"
-    if not re.fullmatch(rf"{name}:{name}", text, re.ASCII):
+    if not re.fullmatch(_CLASS_NAME_PATTERN, text, re.ASCII):
         raise _build_expected_error("package.module:Class")
+    return text
+
+
+def _validate_ranking_name(text: str) -> str:
+    if not re.fullmatch(rf"{_IDENTIFIER_PATTERN}(?:[.-]\w+)*|{_CLASS_NAME_PATTERN}", text, re.ASCII):
+        raise _build_expected_error("least_loaded, original, the name of an entry point or package.module:Class")
     return text
 
 
@@ -470,71 +462,75 @@ def _build_enum_parser(kind: type[StrEnum]) -> Callable[[object], StrEnum]:
     return parse_enum_value
 
 
-def build_enum_validator(kind: type[StrEnum]) -> PlainValidator:
-    """Return a validator that accepts the values of an enumeration, in any case."""
-    return PlainValidator(_build_enum_parser(kind))
+_VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
+    value_types.ActorName: (AfterValidator(_validate_actor_name),),
+    value_types.Arguments: (AfterValidator(_validate_arguments),),
+    value_types.Capability: (AfterValidator(_validate_capability),),
+    value_types.ClassName: (AfterValidator(_validate_class_name),),
+    value_types.Command: (AfterValidator(_validate_command),),
+    value_types.Conditions: (BeforeValidator(_to_condition_mapping),),
+    value_types.CpuCount: (AfterValidator(_validate_cpu_count),),
+    value_types.Domain: (AfterValidator(_validate_domain),),
+    value_types.Endpoint: (PlainValidator(_parse_endpoint),),
+    value_types.FileName: (AfterValidator(_validate_file_name),),
+    value_types.FrontendCount: (PlainValidator(_parse_frontend_count),),
+    value_types.HeaderName: (AfterValidator(_validate_header_name),),
+    value_types.HeaderValue: (AfterValidator(_validate_header_value),),
+    value_types.HostAddress: (AfterValidator(_validate_host_address),),
+    value_types.HostLabel: (AfterValidator(_validate_host_label),),
+    value_types.HostName: (AfterValidator(_validate_host_name),),
+    value_types.MailAddress: (AfterValidator(_validate_mail_address),),
+    value_types.MetadataKey: (AfterValidator(_validate_metadata_key),),
+    value_types.Name: (AfterValidator(_validate_name),),
+    value_types.Network: (AfterValidator(_validate_network),),
+    value_types.Password: (AfterValidator(_validate_password_placeholder),),
+    value_types.Port: (AfterValidator(_validate_port), BeforeValidator(_to_whole_number)),
+    value_types.RankingName: (AfterValidator(_validate_ranking_name),),
+    value_types.ReceiverName: (AfterValidator(_validate_receiver_name),),
+    value_types.RlimitName: (AfterValidator(_validate_rlimit_name),),
+    value_types.RlimitValue: (PlainValidator(_parse_rlimit_value),),
+    value_types.Schedule: (AfterValidator(_validate_schedule),),
+    value_types.ScopedServiceName: (AfterValidator(_validate_scoped_service_name),),
+    value_types.ServiceName: (AfterValidator(_validate_service_name),),
+    value_types.ShutdownActionName: (AfterValidator(_validate_shutdown_action),),
+    value_types.SignalName: (AfterValidator(_validate_signal_name),),
+    value_types.SwitchedSubsection: (BeforeValidator(_to_optional_mapping),),
+    value_types.TimeZone: (AfterValidator(_validate_time_zone),),
+    value_types.Umask: (PlainValidator(_parse_umask),),
+    value_types.UrlPath: (AfterValidator(_validate_url_path),),
+    value_types.UserName: (AfterValidator(_validate_user_name),),
+    value_types.VariableName: (AfterValidator(_validate_variable_name),),
+    value_types.WebAddress: (AfterValidator(_validate_web_address),),
+}
 
 
-# Quotes around a value do not matter, because the key determines its type.
-_NUMBER_COERCION = BeforeValidator(_to_number)
-_WHOLE_NUMBER_COERCION = BeforeValidator(_to_whole_number)
+def add_validators(value_type: object) -> object:
+    """Return the type of a key's value with the validators for it and for its parts."""
+    origin, parts = get_origin(value_type), get_args(value_type)
+    if origin is Annotated:
+        return Annotated[add_validators(parts[0]), *_list_validators(value_type)]
+    if origin in {Union, UnionType}:
+        return Union[tuple(map(add_validators, parts))]  # noqa: UP007 - the members are only known at run time
+    if origin in {tuple, Mapping}:
+        return GenericAlias(tuple if origin is tuple else dict, tuple(map(add_validators, parts)))
+    if isinstance(value_type, type) and issubclass(value_type, StrEnum):
+        return Annotated[value_type, PlainValidator(_build_enum_parser(value_type))]
+    return Annotated[bool, BeforeValidator(_to_boolean)] if value_type is bool else value_type
 
-BooleanOrMapping = Annotated[dict[str, object] | None, BeforeValidator(_to_optional_mapping)]
-Boolean = Annotated[bool, BeforeValidator(_to_boolean)]
-Seconds = Annotated[float, Field(ge=0, le=_MAX_SECONDS, allow_inf_nan=False), _NUMBER_COERCION]
-PositiveSeconds = Annotated[float, Field(gt=0, le=_MAX_SECONDS, allow_inf_nan=False), _NUMBER_COERCION]
-LeaseSeconds = Annotated[
-    float, Field(ge=_MIN_LEASE_SECONDS, le=_MAX_LEASE_SECONDS, allow_inf_nan=False), _NUMBER_COERCION
-]
-Hours = Annotated[float, Field(ge=0, le=_MAX_HOURS, allow_inf_nan=False), _NUMBER_COERCION]
-BackoffFactor = Annotated[float, Field(ge=1, le=_MAX_BACKOFF_FACTOR, allow_inf_nan=False), _NUMBER_COERCION]
-Fraction = Annotated[float, Field(ge=0, le=1, allow_inf_nan=False), _NUMBER_COERCION]
-Megabytes = Annotated[int, Field(ge=0, le=_MAX_MEGABYTES), _WHOLE_NUMBER_COERCION]
-CpuCount = Annotated[
-    float, Field(ge=0, le=_MAX_CPUS, allow_inf_nan=False), AfterValidator(_validate_cpu_count), _NUMBER_COERCION
-]
-FileCount = Annotated[int, Field(ge=0, le=_MAX_FILES), _WHOLE_NUMBER_COERCION]
-ProcessCount = Annotated[int, Field(ge=0, le=_MAX_PROCESSES), _WHOLE_NUMBER_COERCION]
-FrontendCount = Annotated[int, PlainValidator(_parse_frontend_count)]
-PositiveProcessCount = Annotated[int, Field(ge=1, le=_MAX_PROCESSES), _WHOLE_NUMBER_COERCION]
-RetryCount = Annotated[int, Field(ge=0, le=_MAX_RETRIES), _WHOLE_NUMBER_COERCION]
-RestartCount = Annotated[int, Field(ge=0, le=_MAX_RESTARTS), _WHOLE_NUMBER_COERCION]
-CheckCount = Annotated[int, Field(ge=1, le=_MAX_CHECKS), _WHOLE_NUMBER_COERCION]
-Capacity = Annotated[int, Field(ge=1, le=_MAX_CAPACITY), _WHOLE_NUMBER_COERCION]
-XdsRetries = Annotated[int, Field(ge=0, le=_MAX_XDS_RETRIES), _WHOLE_NUMBER_COERCION]
-Port = Annotated[int, AfterValidator(_validate_port), _WHOLE_NUMBER_COERCION]
-HostName = Annotated[str, AfterValidator(_validate_host_name)]
-Domain = Annotated[str, AfterValidator(_validate_domain)]
-HostLabel = Annotated[str, AfterValidator(_validate_host_label)]
-ActorName = Annotated[str, AfterValidator(_validate_actor_name)]
-Capability = Annotated[str, AfterValidator(_validate_capability)]
-ReceiverName = Annotated[str, AfterValidator(_validate_receiver_name)]
-ClassName = Annotated[str, AfterValidator(_validate_class_name)]
-"""The name of a class. Only its form is validated here; whether the class exists is checked later."""
-HostAddress = Annotated[str, AfterValidator(_validate_host_address)]
-Network = Annotated[str, AfterValidator(_validate_network)]
-Endpoint = Annotated[tuple[str, int], PlainValidator(_parse_endpoint)]
-UserName = Annotated[str, AfterValidator(_validate_user_name)]
-FileName = Annotated[str, AfterValidator(_validate_file_name)]
-Name = Annotated[str, AfterValidator(_validate_name)]
-Arguments = Annotated[str, AfterValidator(_validate_arguments)]
-Command = Annotated[str, AfterValidator(_validate_command)]
-Schedule = Annotated[str, AfterValidator(_validate_schedule)]
-TimeZone = Annotated[str, AfterValidator(_validate_time_zone)]
-UrlPath = Annotated[str, AfterValidator(_validate_url_path)]
-WebAddress = Annotated[str, AfterValidator(_validate_web_address)]
-HeaderName = Annotated[str, AfterValidator(_validate_header_name)]
-HeaderValue = Annotated[str, AfterValidator(_validate_header_value)]
-MailAddress = Annotated[str, AfterValidator(_validate_mail_address)]
-Password = Annotated[str, AfterValidator(_validate_password_placeholder)]
-ServiceName = Annotated[str, AfterValidator(_validate_service_name)]
-ScopedServiceName = Annotated[str, AfterValidator(_validate_scoped_service_name)]
-MetadataKey = Annotated[str, AfterValidator(_validate_metadata_key)]
-VariableName = Annotated[str, AfterValidator(_validate_variable_name)]
-SignalName = Annotated[str, AfterValidator(_validate_signal_name)]
-Umask = Annotated[int, PlainValidator(_parse_umask)]
-RlimitName = Annotated[str, AfterValidator(_validate_rlimit_name)]
-RlimitValue = Annotated[int, PlainValidator(_parse_rlimit_value)]
-ShutdownActionValue = Annotated[str, AfterValidator(_validate_shutdown_action)]
-ConditionValue = Annotated[Condition, build_enum_validator(Condition)]
-Conditions = Annotated[dict[str, ConditionValue], BeforeValidator(_to_condition_mapping)]
+
+def _list_validators(value_type: object) -> Iterator[object]:
+    base, bounds, *labels = get_args(value_type)
+    if not isinstance(bounds, value_types.Bounds):
+        yield from _VALIDATORS_BY_TYPE[value_type]
+        return
+    yield Field(gt=bounds.minimum) if bounds.excludes_minimum else Field(ge=bounds.minimum)
+    yield Field(le=bounds.maximum) if base is int else Field(le=bounds.maximum, allow_inf_nan=False)
+    yield from _VALIDATORS_BY_TYPE[value_type] if labels else ()
+    # Quotes around a value do not matter, because the key determines its type.
+    yield BeforeValidator(_to_whole_number if base is int else _to_number)
+
+
+# `quaestor init` validates its arguments with these.
+Arguments = add_validators(value_types.Arguments)
+FileName = add_validators(value_types.FileName)
+ServiceName = add_validators(value_types.ServiceName)

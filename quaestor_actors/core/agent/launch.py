@@ -1,7 +1,7 @@
 """Everything that a member's process is started with, and the fingerprint by which a change of it is noticed.
 
-A new key of this kind needs a field in `AgentSpec`, one of the same name in `LaunchSpec`, and its effect in
-`adapters.members.launching`. The fingerprints, the restart of the members and `quaestor plan` follow from that.
+A key with `ChangeEffect.REPLACE` needs a field in `LaunchSpec`, with the name of the one that it fills in `AgentSpec`.
+The fingerprints, the replacement of the members and `quaestor plan` follow from that.
 """
 
 from __future__ import annotations
@@ -10,6 +10,8 @@ import hashlib
 from dataclasses import MISSING, dataclass, field, fields
 from typing import Final
 
+from quaestor_actors.core.keys.agent import AgentKeys
+from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -63,14 +65,16 @@ class LaunchSpec:
 
 
 _DIGESTED_WITHOUT_NAME: Final = frozenset({"release", "token"})
-_PER_MEMBER_FIELDS: Final = frozenset({"port", "token", "control_group"})
-_PER_AGENT_FIELDS: Final = frozenset(each.name for each in fields(LaunchSpec)) - _PER_MEMBER_FIELDS
 
 JOB_FINGERPRINT_PREFIX: Final = "job "
 """The beginning of a job's fingerprint."""
 
-LAUNCH_FIELDS: Final = _PER_AGENT_FIELDS | {"ports"}
-"""The fields of `AgentSpec` whose change replaces members."""
+LAUNCH_FIELDS: Final = frozenset(
+    name for name, key in AgentKeys.find_keys_by_field(AgentSpec).items() if key.effect is ChangeEffect.REPLACE
+) | {"agent_type", "release", "links", "is_program_found"}
+"""The fields of `AgentSpec` that members are started with: those of keys, and those that the loader adds."""
+
+_PER_AGENT_FIELDS: Final = LAUNCH_FIELDS - {"ports"}
 
 
 def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:

@@ -9,11 +9,11 @@ from dataclasses import MISSING, Field, dataclass, fields, is_dataclass, replace
 from difflib import SequenceMatcher
 from enum import Enum
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from quaestor_actors.core.location import ClientTls, join_address
-from quaestor_actors.core.probe import ProbeSpec
-from quaestor_actors.core.restart import Backoff, Intensity
+from quaestor_actors.core.keys.declaration import ConfigKey, PlanDisplay
+from quaestor_actors.core.keys.sections import KEY_SECTIONS
+from quaestor_actors.core.location import join_address
 from quaestor_actors.core.secrets.configuration_masking import (
     MASK,
     NEW_MASK,
@@ -21,30 +21,18 @@ from quaestor_actors.core.secrets.configuration_masking import (
     mask_secrets_in_change,
 )
 from quaestor_actors.core.spec import (
-    BYTES_PER_MEGABYTE,
     KEY_VALUE_STORE,
-    SECONDS_PER_HOUR,
     UNLIMITED,
     ActorSpec,
     AgentSpec,
-    ApiSpec,
     BalancerSpec,
     ClusterSpec,
-    DnsSpec,
     Floating,
     HostSpec,
-    JobSpec,
-    MailSpec,
-    MetricsSpec,
-    OutputSpec,
     ReceiverSpec,
-    RecyclingSpec,
     RestartSpec,
     ServiceSpec,
-    StopSpec,
     StoreSpec,
-    WebhookSpec,
-    XdsSpec,
 )
 
 PlainValue = str | int | float | tuple[str | int, ...] | None
@@ -108,203 +96,72 @@ def _simplify_number(value: float) -> float:
     return int(value) if value == int(value) else value
 
 
-def _to_hours(seconds: float) -> float:
-    return _simplify_number(seconds / SECONDS_PER_HOUR)
+def _wrap_command_line(command: str | Sequence[str]) -> _CommandLine:
+    return _CommandLine(command if isinstance(command, str) else shlex.join(command))
 
 
-def _to_megabytes(number: int) -> float:
-    return _simplify_number(number / BYTES_PER_MEGABYTE)
+def _index_by_name(
+    items: Iterable[tuple[str, object] | ActorSpec | HostSpec | ReceiverSpec | ServiceSpec],
+) -> dict[str, object]:
+    return dict(each if isinstance(each, tuple) else (each.name, each) for each in items)
 
 
-KeyMapping = str | tuple[str, Callable[[Any], Any]] | None
+_Converter = Callable[[Any], object]
 
-CONFIG_KEYS_BY_FIELD: Final[Mapping[type, Mapping[str, KeyMapping]]] = {
-    ClusterSpec: {
-        "name": "name",
-        "hosts": ("hosts", lambda hosts: {host.name: host for host in hosts}),
-        "host": "--host",
-        "allowed_networks": "allowedNetworks",
-        "cookie_file": "cookieFile",
-        "heartbeat_interval_s": "heartBeatIntervalSeconds",
-        "response_timeout_s": "memberResponseTimeOutSeconds",
-        "shutdown_deadline_s": "memberMaxShutdownTimeSeconds",
-        "startup_retries": "memberMaxStartupRetries",
-        "strategy": "strategy",
-        "intensity": "",
-        "auto_shutdown": "autoShutdown",
-        "log_level": "logLevel",
-        "apply_changes": "applyChanges",
-        "failed_change": "failedChange",
-        "agents": ("", _index_by_type),
-        "actors": ("actors", lambda actors: {actor.name: actor for actor in actors}),
-        "balancer": "loadBalancerConfig",
-        "static_agents": ("", _index_static_agents),
-        "stores": ("", _index_stores),
-        "metrics": "metrics",
-        "api": "api",
-        "notify": ("notify", lambda receivers: {receiver.name: receiver for receiver in receivers}),
-    },
-    HostSpec: {"name": None, "address": "address", "admin_port": "adminPort", "capabilities": "capabilities"},
-    MetricsSpec: {"port": "port", "host": "host"},
-    ApiSpec: {
-        "port": "port",
-        "host": "host",
-        "host_names": "hostNames",
-        "certificate": "certificate",
-        "private_key_file": "privateKeyFile",
-        "tokens_file": "tokensFile",
-    },
-    ReceiverSpec: {
-        "name": None,
-        "program": ("program", lambda words: _CommandLine(shlex.join(words))),
-        "webhook": "webhook",
-        "mail": "mail",
-        "secrets_file": "secretsFile",
-        "incidents": "incidents",
-        "agents": "agents",
-        "unhealthy_s": "unhealthySeconds",
-    },
-    # Addresses of webhooks are secrets, as those of Slack.
-    WebhookSpec: {"url": ("url", _Secret), "headers": ("headers", _wrap_secrets), "body": ("body", _Secret)},
-    MailSpec: {"host": "host", "port": "port", "sender": "from", "to": "to", "user": "user", "password": "password"},
-    StoreSpec: {
-        "endpoints": ("endpoints", lambda endpoints: tuple(join_address(*each) for each in endpoints)),
-        "use_tls": "useTLS",
-        "tls": "",
-        "user": "storeUser",
-        "password_file": "storePasswordFile",
-        "lease_ttl_s": "leaseTtlSeconds",
-    },
-    ClientTls: {
-        "ca_certificate_file": "caCertificateFile",
-        "client_certificate": "clientCertificate",
-        "client_private_key_file": "clientPrivateKeyFile",
-    },
-    AgentSpec: {
-        "agent_type": None,
-        "executable": "executablePath",
-        "arguments": ("commandLineArguments", _CommandLine),
-        "environment": ("environmentVariables", _wrap_secrets),
-        "process_count": "processCount",
-        "hosts": "hosts",
-        "floating": "floating",
-        "numbers": None,
-        "tokens": None,
-        "ports": "ports",
-        "host_name": "hostName",
-        "use_tls": "useTLS",
-        "tls": "",
-        "service_names": "serviceNames",
-        "working_directory": "workingDirectory",
-        "user": "user",
-        "umask": ("umask", "{:03o}".format),
-        "rlimits": ("rlimits", _format_rlimits),
-        "output": "",
-        "probe": "",
-        "startup_deadline_s": "startupWaitSeconds",
-        "start_concurrency": "startConcurrency",
-        "depends_on": ("dependsOn", dict),
-        "restart": "",
-        "stop": "",
-        "recycling": "",
-        "essential": "essential",
-        "significant": "significant",
-        "exclude_from_registry": "excludeFromServiceRegistry",
-        "shutdown_action": "clusterShutdownAction",
-        "memory_limit_bytes": ("memoryLimitMegabytes", _to_megabytes),
-        "cpu_limit": "cpuLimit",
-        "release": "release",
-        "secrets": ("envFile", _wrap_env_file_variables),
-        "missing_env_file": "missing envFile",
-        "job": "",
-        "never_run_twice": "neverRunTwice",
-        "max_run_s": "maxRunSeconds",
-    },
-    JobSpec: {
-        "schedule": "schedule",
-        "time_zone": "timeZone",
-        "missed": "missedRuns",
-        "overlapping": "overlappingRuns",
-        "max_run_s": "maxRunSeconds",
-    },
-    Floating: {"agent": None, "count": "count", "spread": "spread", "prefer": "prefer"},
-    OutputSpec: {"max_bytes": ("logMaxMegabytes", _to_megabytes), "files": "logFiles"},
-    ProbeSpec: {
-        "kind": "probe",
-        "path": ("probePath", _CommandLine),
-        "command": ("probeCommand", _CommandLine),
-        "interval_s": "probeIntervalSeconds",
-        "timeout_s": "probeTimeoutSeconds",
-        "failure_threshold": "failureThreshold",
-        "busy_s": "maxBusySeconds",
-    },
-    RestartSpec: {
-        "type": "restart",
-        "strategy": "strategy",
-        "intensity": "",
-        "backoff": "",
-        "auto_shutdown": "autoShutdown",
-    },
-    Intensity: {"limit": "intensity", "period_s": "periodSeconds"},
-    Backoff: {
-        "initial_s": "backoffInitialSeconds",
-        "factor": "backoffFactor",
-        "cap_s": "backoffMaxSeconds",
-        "jitter": "backoffJitter",
-        "stable_s": "stableSeconds",
-    },
-    StopSpec: {"signal": "stopSignal", "drain_s": "drainSeconds", "deadline_s": "maxShutdownTimeSeconds"},
-    RecyclingSpec: {
-        "interval_s": ("recyclingIntervalHours", _to_hours),
-        "memory_bytes": ("recyclingMemoryMegabytes", _to_megabytes),
-        "max_unavailable": "maxUnavailable",
-        "max_surge": "maxSurge",
-        "settle_s": "settleSeconds",
-    },
-    ActorSpec: {
-        "name": None,
-        "class_name": "class",
-        "folder": "folder",
-        "settings": ("settings", _wrap_secrets),
-        "hosts": "hosts",
-        "requires": "requires",
-        "restart": "restart",
-        "intensity": "",
-        "essential": "essential",
-        "release": "release",
-    },
-    BalancerSpec: {
-        "host_name": "hostName",
-        "port": "port",
-        "frontends": "frontends",
-        "certificate": "certificate",
-        "private_key_file": "privateKeyFile",
-        "enforce_mutual_tls": "enforceMutualTls",
-        "ca_certificate_file": "caCertificateFile",
-        "response_timeout_s": "serviceResponseTimeoutSeconds",
-        "recently_used_timeout_s": "recentlyUsedTimeoutSeconds",
-        "ranking": "ranking",
-        "load_report_max_age_s": "loadReportMaxAgeSeconds",
-        "xds": "xds",
-        "dns": "dns",
-        "agents": ("", _index_static_agents),
-        "services": ("services", lambda services: {service.name: service for service in services}),
-    },
-    ServiceSpec: {
-        "name": None,
-        "affinity_key": "affinityKey",
-        "same_host_first": "sameHostFirst",
-        "slow_start_s": "slowStartSeconds",
-        "request_capacity": "requestCapacity",
-        "xds_retries": "xdsRetries",
-    },
-    XdsSpec: {"port": "port"},
-    DnsSpec: {"port": "port", "host": "host", "domain": "domain"},
+_CONVERTERS: Final[Mapping[PlanDisplay, _Converter | None]] = {
+    PlanDisplay.PLAIN: None,
+    PlanDisplay.OCTAL: "{:03o}".format,
+    PlanDisplay.COMMAND_LINE: _wrap_command_line,
+    PlanDisplay.SECRET: _Secret,
+    PlanDisplay.SECRET_BY_NAME: _wrap_secrets,
+    PlanDisplay.ENV_FILE: _wrap_env_file_variables,
+    PlanDisplay.RLIMITS: _format_rlimits,
+    PlanDisplay.ENDPOINTS: lambda endpoints: tuple(join_address(*each) for each in endpoints),
+    PlanDisplay.BY_NAME: _index_by_name,
 }
-"""The key for each field of a specification, and a function that turns its value into the one of the file.
 
-An empty key: the keys of the field's own fields stand beside the others. None: the value is in no file. `release` and
-`folder` are no keys either, but people know them: the directory behind a link, and the one with the configuration.
+
+class _FieldLabel(NamedTuple):
+    """How a plan shows a field of a specification."""
+
+    name: str
+    """The name for people; empty: the keys of the field's own fields stand beside the others."""
+    convert: _Converter | None = None
+    """The function that turns the field's value into the one of the file; None: they are equal."""
+
+
+def _build_label(key: ConfigKey[object]) -> _FieldLabel:
+    if key.unit != 1:
+        return _FieldLabel(key.name, lambda value: value / key.unit)
+    return _FieldLabel(key.name, _CONVERTERS[key.display])
+
+
+_INLINE: Final = _FieldLabel("")
+
+FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
+    **{place: _build_label(key) for kind in KEY_SECTIONS for key in kind.list_keys() for place in key.fills.items()},
+    (ClusterSpec, "host"): _FieldLabel("--host"),
+    (ClusterSpec, "balancer"): _FieldLabel("loadBalancerConfig"),
+    (ClusterSpec, "agents"): _FieldLabel("", _index_by_type),
+    (ClusterSpec, "static_agents"): _FieldLabel("", _index_static_agents),
+    (ClusterSpec, "stores"): _FieldLabel("", _index_stores),
+    (BalancerSpec, "agents"): _FieldLabel("", _index_static_agents),
+    (AgentSpec, "release"): _FieldLabel("release"),
+    (AgentSpec, "missing_env_file"): _FieldLabel("missing envFile"),
+    (ActorSpec, "release"): _FieldLabel("release"),
+    (ActorSpec, "folder"): _FieldLabel("folder"),
+    **{(AgentSpec, name): _INLINE for name in ("tls", "output", "probe", "restart", "stop", "recycling", "job")},
+    **{(kind, "intensity"): _INLINE for kind in (ClusterSpec, RestartSpec, ActorSpec)},
+    (RestartSpec, "backoff"): _INLINE,
+    (StoreSpec, "tls"): _INLINE,
+    **{(AgentSpec, name): None for name in ("agent_type", "numbers", "tokens")},
+    **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
+    (Floating, "agent"): None,
+}
+"""The label of each field by its class and name: first those that keys fill. None: plans do not show the field.
+
+`release` and `folder` are no keys, but people know them: the directory behind a link, and the one with the
+configuration.
 """
 
 
@@ -325,15 +182,14 @@ def diff_specs(
 
 def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[ValueChange]:
     """Yield the changes in one field of two specifications; one of them may be None."""
-    if not field.compare or (key := CONFIG_KEYS_BY_FIELD[type(old if new is None else new)][field.name]) is None:
+    if not field.compare or (label := FIELD_LABELS[type(old if new is None else new), field.name]) is None:
         return
     before, after = (_get_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
     if before == after:
         return
-    name, translated = (key, None) if isinstance(key, str) else key
-    if translated is not None:
-        before, after = (None if value is None else translated(value) for value in (before, after))
-    yield from _diff_values(".".join(filter(None, (path, name))), before, after)
+    if label.convert is not None:
+        before, after = (None if value is None else label.convert(value) for value in (before, after))
+    yield from _diff_values(".".join(filter(None, (path, label.name))), before, after)
 
 
 def _get_default(field: Field[Any]) -> Any:

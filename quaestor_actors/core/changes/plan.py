@@ -10,6 +10,8 @@ from quaestor_actors.core.agent.launch import LAUNCH_FIELDS, compute_fingerprint
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, has_other_members, read_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
+from quaestor_actors.core.keys.cluster import ClusterKeys
+from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import Strategy
@@ -22,9 +24,11 @@ from quaestor_actors.core.wire_message import WireMessage
 
 _IMMUTABLE_SETTINGS: Final = {
     "host": "the name of this host",
-    "hosts": "hosts",
-    "allowed_networks": "allowedNetworks",
-    "cookie_file": "cookieFile",
+    **{
+        field: key.name
+        for field, key in ClusterKeys.find_keys_by_field(ClusterSpec).items()
+        if key.effect is ChangeEffect.REFUSE
+    },
 }
 """Settings that cannot change while the cluster runs: their fields, and their names for people."""
 

@@ -16,7 +16,7 @@ from testbed.cluster import ROOT
 from testbed.command_line import quaestor
 
 from quaestor_actors.cli.dispatch import quaestor as root
-from quaestor_actors.config.keys.models import KEY_MODELS
+from quaestor_actors.core.keys.sections import KEY_SECTIONS
 
 PAGES = {str(page.relative_to(ROOT)): page.read_text() for page in [ROOT / "README.md", *ROOT.glob("docs/*.md")]}
 SECTIONS = {"clusterConfig", "agents", "agentDefaults", "include", "loadBalancerConfig"}
@@ -67,7 +67,7 @@ def test__commands_and_options__exist() -> None:
 
 def test__keys__exist() -> None:
     """A word in camel case is a key of ours, except on the pages about other tools."""
-    known = {name for kind in KEY_MODELS for name in kind.list_key_names()} | SECTIONS | NO_KEYS
+    known = {name for kind in KEY_SECTIONS for name in kind.list_key_names()} | SECTIONS | NO_KEYS
     named = {
         (page, word[1])
         for page, text in PAGES.items()

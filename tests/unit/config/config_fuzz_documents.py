@@ -19,7 +19,11 @@ import yaml
 from pydantic import ValidationError
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-from quaestor_actors.config.keys.models import AgentKeys, ClusterKeys, LoadBalancerKeys, LogLevel, SectionKeys
+from quaestor_actors.config.keys.validation import validate_keys
+from quaestor_actors.core.keys.agent import AgentKeys
+from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+from quaestor_actors.core.keys.cluster import ClusterKeys, LogLevel
+from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import AutoShutdown, RestartType, Strategy
 from quaestor_actors.core.spec import ApplyChanges, Condition, FailedChange, IncidentKind
@@ -92,7 +96,7 @@ def good_values(kind: type[SectionKeys]) -> dict[str, list[Any]]:
 
 def _is_good(kind: type[SectionKeys], name: str, value: Any) -> bool:
     try:
-        kind.model_validate({name: _frozen(value)})
+        validate_keys(kind, {name: _frozen(value)})
     except ValidationError:
         return False
     return True

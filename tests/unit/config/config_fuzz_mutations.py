@@ -9,14 +9,9 @@ from typing import Any
 
 from unit.config.config_fuzz_documents import TYPES, Pairs, Raw, as_pairs, good_values
 
-from quaestor_actors.config.keys.models import (
-    ActorKeys,
-    AgentKeys,
-    ClusterKeys,
-    FloatingKeys,
-    HostKeys,
-    LoadBalancerKeys,
-)
+from quaestor_actors.core.keys.agent import AgentKeys, FloatingKeys
+from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+from quaestor_actors.core.keys.cluster import ActorKeys, ClusterKeys, HostKeys
 
 Mutation = Callable[[Any, Random], None]
 ByteMutation = Callable[[bytes, Random], bytes]

@@ -11,7 +11,7 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator
-from dataclasses import fields, is_dataclass
+from dataclasses import MISSING, fields, is_dataclass
 from functools import reduce
 from pathlib import Path
 from typing import Any
@@ -21,29 +21,18 @@ from support.certificates import Authority
 from unit.config.config_fuzz_documents import good_values
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_balancer, load_cluster
-from quaestor_actors.config.keys.models import (
-    JOB_KEYS,
-    KEY_MODELS,
-    ActorKeys,
-    AgentKeys,
-    ApiKeys,
-    BalancingKeys,
-    ClusterKeys,
-    DnsKeys,
-    EtcdKeys,
-    FloatingKeys,
-    HostKeys,
-    LoadBalancerKeys,
-    MailKeys,
-    MetricsKeys,
-    NotifyKeys,
-    SectionKeys,
-    WebhookKeys,
-    XdsKeys,
-)
+from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.store import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS
-from quaestor_actors.core.changes.differences import CONFIG_KEYS_BY_FIELD, diff_specs
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.changes.differences import FIELD_LABELS, diff_specs
+from quaestor_actors.core.changes.plan import build_plan
+from quaestor_actors.core.keys.agent import JOB_KEYS, AgentKeys, FloatingKeys
+from quaestor_actors.core.keys.balancer import BalancingKeys, DnsKeys, LoadBalancerKeys, XdsKeys
+from quaestor_actors.core.keys.cluster import ActorKeys, ApiKeys, ClusterKeys, EtcdKeys, HostKeys, MetricsKeys
+from quaestor_actors.core.keys.declaration import ChangeEffect, SectionKeys
+from quaestor_actors.core.keys.notify import MailKeys, NotifyKeys, WebhookKeys
+from quaestor_actors.core.keys.sections import KEY_SECTIONS
+from quaestor_actors.core.spec import ActorSpec, ClusterSpec, IncidentKind, ReceiverSpec
 from quaestor_actors.errors import ConfigError
 
 PACKAGE = Path(__file__).parents[3] / "quaestor_actors"
@@ -163,6 +152,17 @@ UNREAD: dict[str, str] = {}
 NOT_NAMED = {"agentType", "dataDirectory", "peerPort", "etcd"}
 """Keys that `quaestor plan` does not name: the name of an agent, and parts of etcd's arguments."""
 
+INDIRECT_EFFECTS = {
+    (AgentKeys, "serviceNames"): "with several hosts, the first name changes the default of hostName",
+    (AgentKeys, "schedule"): "a service that becomes a job is replaced",
+    (ClusterKeys, "etcd"): "it stands for an agent",
+    (LoadBalancerKeys, "port"): "it is part of the name of a balancer that runs alone",
+}
+"""Keys whose first value has another effect than the declared one, each with the reason."""
+
+COMPUTED_DEFAULTS = {ActorSpec: {"settings": {}}, ReceiverSpec: {"program": (), "incidents": tuple(IncidentKind)}}
+"""The values that the loader computes for missing keys."""
+
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -206,7 +206,7 @@ def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -
         return None
 
 
-@pytest.mark.parametrize(("kind", "key"), [(kind, key) for kind in KEY_MODELS for key in kind.list_key_names()])
+@pytest.mark.parametrize(("kind", "key"), [(kind, key) for kind in KEY_SECTIONS for key in kind.list_key_names()])
 def test__every_key__changes_the_specification_and_is_named_in_plans(
     folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[SectionKeys], key: str
 ) -> None:
@@ -225,16 +225,40 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     if kind is EtcdKeys and key == "port":
         # A plan names the keys of the agent that `etcd` stands for.
         named[key] = named["ports"][0]
-    assert (key in named) is (key not in NOT_NAMED), f"give {key} its name in core/changes/differences.py"
+    assert (key in named) is (key not in NOT_NAMED), f"declare the field that {key} fills"
     if isinstance(value, int | float) and key not in NOT_NAMED:
-        assert named[key] == value, f"{key} has another unit in core/changes/differences.py"
+        assert named[key] == value, f"plans show {key} in another unit"
+    declared = next(each for each in kind.list_keys() if each.name == key)
+    if (kind, key) not in INDIRECT_EFFECTS:
+        assert declared.effect is observe_effect(first, other), f"{key} declares another effect than it has"
+
+
+def observe_effect(old: ClusterSpec, new: ClusterSpec) -> ChangeEffect:
+    """Return what a change does to the members and user actors that run."""
+    if re.search(r"cannot change .*while (it|the cluster) runs", build_plan(old, new).refusal or ""):
+        return ChangeEffect.REFUSE
+    before, after = (
+        {name: fingerprint for agent in spec.agents for name, fingerprint in compute_fingerprints(agent).items()}
+        | {actor.name: actor.made_of for actor in spec.actors}
+        for spec in (old, new)
+    )
+    is_kept = all(before[name] == after[name] for name in before.keys() & after.keys())
+    return ChangeEffect.KEEP if is_kept else ChangeEffect.REPLACE
+
+
+@pytest.mark.parametrize("kind", KEY_SECTIONS)
+def test__default_of_a_key__is_that_of_its_field(kind: type[SectionKeys]) -> None:
+    for spec_class in {spec_class for key in kind.list_keys() for spec_class in key.fills}:
+        required = {
+            field.name: None for field in fields(spec_class) if field.default is field.default_factory is MISSING
+        }
+        built = build_spec(spec_class, kind(), **required, **COMPUTED_DEFAULTS.get(spec_class, {}))
+        assert built == spec_class(**required)
 
 
 def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
-    compared = {kind: {field.name for field in fields(kind) if field.compare} for kind in specifications()}
-    assert {kind: set(keys) for kind, keys in CONFIG_KEYS_BY_FIELD.items()} == compared, (
-        "see KEYS in core/changes/differences.py"
-    )
+    compared = {(kind, field.name) for kind in specifications() for field in fields(kind) if field.compare}
+    assert FIELD_LABELS.keys() == compared, "let a key fill the field, or label it in core/changes/differences.py"
 
 
 def test__every_field_of_the_specifications__is_read() -> None:

@@ -6,7 +6,10 @@ import pytest
 
 from quaestor_actors.config.keys import synonyms
 from quaestor_actors.config.keys.messages import describe_unknown_key
-from quaestor_actors.config.keys.models import KEY_MODELS, AgentKeys, ClusterKeys, MetricsKeys, NotifyKeys
+from quaestor_actors.core.keys.agent import AgentKeys
+from quaestor_actors.core.keys.cluster import ClusterKeys, MetricsKeys
+from quaestor_actors.core.keys.notify import NotifyKeys
+from quaestor_actors.core.keys.sections import KEY_SECTIONS
 
 AGENT = AgentKeys.list_key_names()
 
@@ -55,9 +58,9 @@ def test__table__has_only_known_keys__and_hides_none() -> None:
         "agentDefaults",
         "include",
         "loadBalancerConfig",
-        *(name for kind in KEY_MODELS for name in kind.list_key_names()),
+        *(name for kind in KEY_SECTIONS for name in kind.list_key_names()),
     }
     assert synonyms._SYNONYMS_BY_KEY.keys() <= names
-    for kind in KEY_MODELS:
+    for kind in KEY_SECTIONS:
         for name in kind.list_key_names():
             assert synonyms.find_advice_for_key(name) is None

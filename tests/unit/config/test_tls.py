@@ -18,24 +18,15 @@ from support.certificates import Authority, PrivateKey, private_pem
 
 from quaestor_actors.config import load_balancer, load_cluster
 from quaestor_actors.config.checks.certificate import check_ca_file, check_client_certificate
-from quaestor_actors.config.keys.models import SectionKeys
 from quaestor_actors.config.keys.sections import ConfigSection, read_section
-from quaestor_actors.config.keys.value_rules import FileName
 from quaestor_actors.config.yaml.document import read_document
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
+from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.errors import ConfigError
 
 A_WHILE_AGO = timedelta(minutes=-5)
-
-
-class ClientKeys(SectionKeys):
-    """The keys for a client's certificate."""
-
-    client_certificate: FileName | None = None
-    client_private_key_file: FileName | None = None
-    ca_certificate_file: FileName | None = None
 
 
 class Client:
@@ -45,8 +36,8 @@ class Client:
         file = folder / "client.yml"
         file.write_text("".join(f"{key}: {value}\n" for key, value in keys.items()))
         self.report = ConfigReport(file="f")
-        section: ConfigSection[ClientKeys] = read_section(
-            read_document(file, self.report), ClientKeys, report=self.report, place=PlaceInFile(line=1, column=1)
+        section: ConfigSection[AgentKeys] = read_section(
+            read_document(file, self.report), AgentKeys, report=self.report, place=PlaceInFile(line=1, column=1)
         )
         given = section.keys
         self.pair = check_client_certificate(

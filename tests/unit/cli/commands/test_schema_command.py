@@ -9,13 +9,13 @@ from typing import Any
 import jsonschema
 import pytest
 import yaml
-from support.documented_keys import documented_keys
 from testbed.cluster import ROOT
 from testbed.command_line import quaestor
 
 from quaestor_actors.cli.commands.schema import ConfigFile, build_configuration_schema
-from quaestor_actors.config.keys.descriptions import DESCRIPTIONS
-from quaestor_actors.config.keys.models import AgentKeys, ClusterKeys, LoadBalancerKeys
+from quaestor_actors.core.keys.agent import AgentKeys
+from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+from quaestor_actors.core.keys.cluster import ClusterKeys
 
 SAMPLES = sorted([*(ROOT / "conf").glob("*.yml"), *(ROOT / "examples").rglob("*.config.yml")])
 
@@ -57,8 +57,11 @@ def test__every_key__has_a_description() -> None:
             assert all(rule["description"] for rule in properties.values())
 
 
-def test__descriptions__match_the_documentation() -> None:
-    assert documented_keys() == DESCRIPTIONS, "run tests/support/documented_keys.py, as it says"
+def test__description__is_a_sentence_with_the_default_and_without_links() -> None:
+    rules = build_configuration_schema(ConfigFile.CLUSTER)["definitions"]["api"]["properties"]
+    assert rules["port"]["description"] == "The port."
+    assert rules["certificate"]["description"] == "PEM files for TLS."
+    assert rules["host"]["description"].endswith("to a network. Default: 127.0.0.1.")
 
 
 @pytest.mark.parametrize(

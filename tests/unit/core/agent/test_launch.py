@@ -73,6 +73,11 @@ def test__started_with__names_fields_of_an_agent() -> None:
     assert {each.name for each in fields(AgentSpec)} >= LAUNCH_FIELDS
 
 
+def test__launch_spec__has_exactly_the_fields_of_keys_that_replace_members() -> None:
+    own = {each.name for each in fields(LaunchSpec)} - {"port", "token", "control_group"}
+    assert own == LAUNCH_FIELDS - {"ports"}, "a key with ChangeEffect.REPLACE and a field of LaunchSpec need each other"
+
+
 def test__secrets__are_in_no_log() -> None:
     assert "A" in dict(build_launch_spec(FULL, 1).environment)
     assert "environment" not in repr(build_launch_spec(FULL, 1))

@@ -1,0 +1,230 @@
+"""Builds the JSON schema of a configuration file from the declarations of its keys."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from enum import StrEnum
+from types import NoneType, UnionType
+from typing import Annotated, Final, Union, get_args, get_origin
+
+from quaestor_actors.config.keys.value_rules import MAX_FRONTENDS, MAX_PORT, RLIMIT_NAMES
+from quaestor_actors.config.yaml.values import BOOLEAN_WORDS
+from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
+from quaestor_actors.core.keys import agent, balancer, cluster, notify, value_types
+from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys
+from quaestor_actors.core.spec import Condition
+from quaestor_actors.util.json_types import Json, JsonObject
+
+_DIALECT: Final = "http://json-schema.org/draft-07/schema#"
+"""The newest dialect that editors support for YAML."""
+
+_DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
+    cluster.ClusterKeys: "clusterConfig",
+    balancer.LoadBalancerKeys: "loadBalancerConfig",
+    agent.AgentKeys: "agent",
+    cluster.ActorKeys: "actor",
+    cluster.HostKeys: "host",
+    agent.FloatingKeys: "floating",
+    cluster.MetricsKeys: "metrics",
+    cluster.ApiKeys: "api",
+    cluster.EtcdKeys: "etcd",
+    notify.NotifyKeys: "receiver",
+    notify.WebhookKeys: "webhook",
+    notify.MailKeys: "mail",
+    balancer.XdsKeys: "xds",
+    balancer.DnsKeys: "dns",
+    balancer.BalancingKeys: "service",
+}
+
+# The rules are as lenient as the reader: numbers and booleans as text and in quotes, a single value for a list.
+_TEXT_TYPES: Final = ["string", "number", "boolean"]
+_TEXT_RULE: Final[JsonObject] = {"type": _TEXT_TYPES}
+_INTEGER_PATTERN: Final = r"^\s*[-+]?[0-9][0-9_]*(\.0*)?\s*$"
+_NUMBER_PATTERN: Final = r"^\s*[-+]?\.?[0-9][0-9_.eE+-]*\s*$"
+_PORTS_PATTERN: Final = r"[0-9]{1,5}(\s*-\s*[0-9]{1,5})?"
+
+
+def build_json_schema(*, is_cluster_file: bool) -> JsonObject:
+    """Return the schema of the cluster's or the balancer's file. It requires no keys, as their case is free."""
+    agent_rule = _build_reference(agent.AgentKeys)
+    # One file may have both sections.
+    sections: dict[str, Json] = {
+        "clusterConfig": _build_reference(cluster.ClusterKeys),
+        "loadBalancerConfig": _build_reference(balancer.LoadBalancerKeys),
+        "agents": {
+            "description": "What it runs: a list, or a mapping from name to agent.",
+            "type": ["array", "object", "null"],
+            "items": {"type": "object", "allOf": [agent_rule]},
+            "additionalProperties": agent_rule,
+        },
+    }
+    if is_cluster_file:
+        sections["agentDefaults"] = {"description": "Keys that every agent gets.", "allOf": [agent_rule]}
+        sections["include"] = {
+            "description": "Further files with agents, such as `conf.d/*.yml`.",
+            "type": ["array", "string", "null"],
+            "items": {"type": "string"},
+        }
+    return {
+        "$schema": _DIALECT,
+        "title": CLUSTER_FILE if is_cluster_file else LOAD_BALANCER_FILE,
+        "type": "object",
+        **_build_properties(sections, at="#"),
+        "definitions": {name: _build_definition(kind) for kind, name in _DEFINITION_NAMES.items()},
+    }
+
+
+def _build_reference(kind: type[SectionKeys]) -> JsonObject:
+    return {"$ref": f"#/definitions/{_DEFINITION_NAMES[kind]}"}
+
+
+def _build_definition(kind: type[SectionKeys]) -> JsonObject:
+    rules = {key.name: _build_key_rule(key, value_type) for key, value_type in kind.resolve_value_types().items()}
+    properties = _build_properties(rules, at=f"#/definitions/{_DEFINITION_NAMES[kind]}")
+    if any(key.section is kind and key.default is None for each in _DEFINITION_NAMES for key in each.list_keys()):
+        # The key that has this mapping as its value states the type.
+        return properties
+    # In a mapping of agents, an agent may have only its name.
+    return {"type": ["object", "null"] if kind is agent.AgentKeys else "object", **properties}
+
+
+def _build_properties(rules: JsonObject, *, at: str) -> JsonObject:
+    """Return the keywords for a mapping with these keys in any case; editors suggest the spelling given here."""
+    return {
+        "properties": rules,
+        "patternProperties": {_build_other_case_pattern(key): {"$ref": f"{at}/properties/{key}"} for key in rules},
+        "additionalProperties": False,
+    }
+
+
+def _build_key_rule(key: ConfigKey[object], value_type: object) -> JsonObject:
+    rule = _build_value_rule(value_type) if key.section is None else _build_section_rule(key.section, value_type)
+    default = {"default": key.default} if isinstance(key.default, str | int | float) and key.default != "" else {}
+    return {"description": _describe_key(key), **_allow_null(_allow_variables(rule)), **default}
+
+
+def _describe_key(key: ConfigKey[object]) -> str:
+    default = key.format_default()
+    text = (
+        f"{key.meaning}. Default: {default}." if default and not default.startswith("required") else f"{key.meaning}."
+    )
+    without_links = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text)
+    return without_links[0].upper() + without_links[1:]
+
+
+def _build_section_rule(kind: type[SectionKeys], value_type: object) -> JsonObject:
+    reference = _build_reference(kind)
+    if get_origin(value_type) is Mapping:
+        return {"type": "object", "additionalProperties": reference}
+    if value_type == value_types.SwitchedSubsection:
+        return {**_build_value_rule(bool), "type": ["object", "boolean", "string"], "allOf": [reference]}
+    return {"type": "object", "allOf": [reference]}
+
+
+def _build_value_rule(value_type: object) -> JsonObject:
+    if value_type in _RULES_BY_TYPE:
+        return _RULES_BY_TYPE[value_type]
+    if isinstance(value_type, type) and issubclass(value_type, StrEnum):
+        return _build_enum_rule(*value_type)
+    origin, parts = get_origin(value_type), get_args(value_type)
+    if origin in {Union, UnionType}:
+        return _build_value_rule(next(each for each in parts if each is not NoneType))
+    if origin is tuple:
+        return {"items": _build_value_rule(parts[0]), "type": ["array", *_TEXT_TYPES]}
+    if origin is Mapping:
+        return {"type": "object", "additionalProperties": _build_value_rule(parts[1])}
+    if origin is Annotated and isinstance(parts[1], value_types.Bounds):
+        return _build_number_rule(parts[1], is_whole=parts[0] is int)
+    return _build_value_rule(parts[0])
+
+
+def _build_number_rule(bounds: value_types.Bounds, *, is_whole: bool) -> JsonObject:
+    limits = {"exclusiveMinimum" if bounds.excludes_minimum else "minimum": bounds.minimum, "maximum": bounds.maximum}
+    return {
+        **dict(sorted(limits.items())),
+        "type": ["integer" if is_whole else "number", "string"],
+        "pattern": _INTEGER_PATTERN if is_whole else _NUMBER_PATTERN,
+    }
+
+
+def _allow_variables(rule: JsonObject) -> JsonObject:
+    """Return a rule that also takes text with `{env:NAME}`, whose value only the launcher knows."""
+    changed = dict(rule)
+    for keyword, value in rule.items():
+        match keyword, value:
+            case "items" | "additionalProperties", Mapping():
+                changed[keyword] = _allow_variables(value)
+            case "anyOf", list():
+                changed[keyword] = [_allow_variables(each) for each in value]
+            case "pattern", str():
+                changed[keyword] = rf"{value}|\{{env:\w+"
+    return changed
+
+
+def _allow_null(rule: JsonObject) -> JsonObject:
+    """Return a rule that also takes an empty value, which means the same as no key."""
+    keyword, null = ("type", "null") if "type" in rule else ("anyOf", {"type": "null"})
+    choices = rule[keyword]
+    return {**rule, keyword: [*choices, null] if isinstance(choices, list) else [choices, null]}
+
+
+def _build_enum_rule(*words: str) -> JsonObject:
+    """Return the rule that accepts one of `words` in any case; editors suggest the spelling given here."""
+    return {"anyOf": [{"enum": list(map(str, words))}, {"type": "string", "pattern": _build_any_case_pattern(*words)}]}
+
+
+def _build_any_case_pattern(*words: str) -> str:
+    patterns = (
+        "".join(f"[{each.lower()}{each.upper()}]" if each.isalpha() else each for each in word) for word in words
+    )
+    return f"^({'|'.join(patterns)})$"
+
+
+def _build_other_case_pattern(word: str) -> str:
+    """Return the pattern of all spellings but the given one, for which editors would report each error twice."""
+    return f"^(?!{word}$){_build_any_case_pattern(word)[1:]}"
+
+
+def _build_integer_rule(**limits: int) -> JsonObject:
+    return {"type": ["integer", "string"], **limits, "pattern": _INTEGER_PATTERN}
+
+
+_PORT_RULE: Final = _build_integer_rule(minimum=1, maximum=MAX_PORT)
+_RLIMIT_RULE: Final[JsonObject] = {"anyOf": [_build_integer_rule(minimum=0), _build_enum_rule("unlimited")]}
+
+_RULES_BY_TYPE: Final[Mapping[object, JsonObject]] = {
+    str: _TEXT_RULE,
+    bool: {"type": ["boolean", "string"], "pattern": _build_any_case_pattern(*BOOLEAN_WORDS)},
+    object: {"type": ["array", "object", *_TEXT_TYPES]},
+    Mapping[str, object]: {"additionalProperties": True, "type": "object"},
+    value_types.ClassName: {"type": "string", "pattern": r"^[A-Za-z_][\w.]*:[A-Za-z_][\w.]*$"},
+    value_types.Conditions: {
+        "type": ["object", "array", *_TEXT_TYPES],
+        "additionalProperties": _build_enum_rule(*Condition),
+        "items": _TEXT_RULE,
+    },
+    value_types.FrontendCount: {
+        "anyOf": [_build_integer_rule(minimum=1, maximum=MAX_FRONTENDS), _build_enum_rule("auto")]
+    },
+    value_types.Port: _PORT_RULE,
+    value_types.ShutdownActionName: _build_enum_rule("None", "Kill"),
+    value_types.Umask: {"type": ["string", "integer"], "pattern": "^(0[oO])?[0-7]{1,5}$"},
+    tuple[value_types.Endpoint, ...]: {
+        "type": ["array", "string"],
+        "items": {"type": "string", "pattern": r"^[^/\s]+:[0-9]{1,5}$"},
+    },
+    tuple[value_types.Port, ...]: {
+        **_PORT_RULE,
+        "type": ["array", "integer", "string"],
+        "items": {**_PORT_RULE, "pattern": rf"^\s*{_PORTS_PATTERN}\s*$"},
+        "pattern": rf"^\s*{_PORTS_PATTERN}(\s*,\s*{_PORTS_PATTERN})*\s*$",
+    },
+    Mapping[value_types.RlimitName, value_types.RlimitValue]: {
+        "type": "object",
+        "properties": dict.fromkeys(RLIMIT_NAMES, _RLIMIT_RULE),
+        "patternProperties": {_build_other_case_pattern(name): _RLIMIT_RULE for name in RLIMIT_NAMES},
+        "additionalProperties": False,
+    },
+}
+"""The rules of plain types, and of those whose rules do not follow from their parts."""

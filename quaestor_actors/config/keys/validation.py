@@ -1,0 +1,41 @@
+"""Validates the values of a mapping against the declarations of its keys."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from quaestor_actors.config.keys.value_rules import add_validators
+from quaestor_actors.core.keys.declaration import SectionKeys
+from quaestor_actors.core.keys.sections import KEY_SECTIONS
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+KeysT = TypeVar("KeysT", bound=SectionKeys)
+
+
+def _build_model(kind: type[SectionKeys]) -> type[BaseModel]:
+    """Return the model of pydantic for a mapping. It has no defaults: the declarations supply them."""
+    value_types = kind.resolve_value_types()
+    namespace = {
+        "__module__": __name__,
+        "__annotations__": {key.attribute: add_validators(value_type) for key, value_type in value_types.items()},
+        "model_config": ConfigDict(extra="forbid", strict=True),
+        **{key.attribute: Field(default=None, alias=key.name) for key in value_types},
+    }
+    return type(kind.__name__, (BaseModel,), namespace)
+
+
+_MODELS: Final = {kind: _build_model(kind) for kind in KEY_SECTIONS}
+
+
+def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
+    """Return the keys with these values, which have the spelling of the files as their names.
+
+    Raises:
+        pydantic.ValidationError: values break the rules of their types.
+    """
+    model = _MODELS[kind].model_validate(values)
+    return kind(**{attribute: getattr(model, attribute) for attribute in model.model_fields_set})

@@ -1,0 +1,527 @@
+"""The keys of an agent."""
+
+# ruff: noqa: FBT003 - the first argument of a declaration is its default
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from quaestor_actors.core.keys.declaration import AgentKind, ChangeEffect, ConfigKey, PlanDisplay, SectionKeys
+from quaestor_actors.core.keys.value_types import (
+    Arguments,
+    BackoffFactor,
+    CheckCount,
+    Command,
+    Conditions,
+    CpuCount,
+    Endpoint,
+    FileCount,
+    FileName,
+    Fraction,
+    HostName,
+    Hours,
+    LeaseSeconds,
+    Megabytes,
+    Name,
+    Port,
+    PositiveProcessCount,
+    PositiveSeconds,
+    ProcessCount,
+    RestartCount,
+    RlimitName,
+    RlimitValue,
+    Schedule,
+    Seconds,
+    ServiceName,
+    ShutdownActionName,
+    SignalName,
+    Subsection,
+    TimeZone,
+    Umask,
+    UrlPath,
+    UserName,
+    VariableName,
+)
+from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.probe import ProbeKind, ProbeSpec
+from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
+from quaestor_actors.core.spec import (
+    BYTES_PER_MEGABYTE,
+    SECONDS_PER_HOUR,
+    AgentSpec,
+    Floating,
+    JobSpec,
+    MissedRuns,
+    OutputSpec,
+    OverlappingRuns,
+    RecyclingSpec,
+    RestartSpec,
+    StopSpec,
+    StoreSpec,
+)
+
+
+class FloatingKeys(SectionKeys):
+    """The keys of an agent's `floating`."""
+
+    count: ConfigKey[PositiveProcessCount] = ConfigKey(
+        1, "in `floating`: the number of members on all hosts together", fills={Floating: "count"}
+    )
+    spread: ConfigKey[bool] = ConfigKey(
+        True, "in `floating`: a host gets a second member only when every host has one", fills={Floating: "spread"}
+    )
+    prefer: ConfigKey[tuple[HostName, ...]] = ConfigKey(
+        (),
+        "in `floating`: the preferred hosts, best first. A running member does not move for them",
+        fills={Floating: "prefer"},
+    )
+
+
+class AgentKeys(SectionKeys):
+    """The keys of one of the `agents`, in either file."""
+
+    agent_type: ConfigKey[Name | None] = ConfigKey(
+        None,
+        "the agent's name. `LoadBalancer` without `executablePath` is the built-in balancer, and `KeyValueStore` is "
+        "[etcd](etcd.md)",
+        default_text="required in a list",
+    )
+    executable_path: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "the program. quaestor searches the configuration's directory, the current directory, then PATH. Its own "
+        "Python runs a `.py` file that is not executable",
+        default_text="required, except for those two",
+        fills={AgentSpec: "executable"},
+        effect=ChangeEffect.REPLACE,
+    )
+    command_line_arguments: ConfigKey[Arguments] = ConfigKey(
+        "",
+        "one string, split into words as in a shell. It may contain [`{Port}` and `{HostName}`](variables.md)",
+        fills={AgentSpec: "arguments"},
+        effect=ChangeEffect.REPLACE,
+        display=PlanDisplay.COMMAND_LINE,
+    )
+    environment_variables: ConfigKey[Mapping[VariableName, str]] = ConfigKey(
+        {},
+        "variables that are added to the launcher's environment. They may contain `{Port}` and `{HostName}`",
+        fills={AgentSpec: "environment"},
+        effect=ChangeEffect.REPLACE,
+        display=PlanDisplay.SECRET_BY_NAME,
+    )
+    env_file: ConfigKey[tuple[FileName, ...]] = ConfigKey(
+        (),
+        "a private file with [secret variables](variables.md#secrets), or a list of files",
+        fills={AgentSpec: "secrets"},
+        effect=ChangeEffect.REPLACE,
+        display=PlanDisplay.ENV_FILE,
+    )
+    process_count: ConfigKey[ProcessCount] = ConfigKey(
+        1,
+        "the number of members. They are named `TYPE/1`, `TYPE/2` and so on",
+        fills={AgentSpec: "process_count"},
+        only_for=AgentKind.SERVICE,
+    )
+    floating: ConfigKey[Subsection | None] = ConfigKey(
+        None,
+        "makes the members [move between hosts](floating.md): `{count: 2, prefer: [a1]}`",
+        fills={AgentSpec: "floating"},
+        section=FloatingKeys,
+    )
+    ports: ConfigKey[tuple[Port, ...]] = ConfigKey(
+        (),
+        "one port for each member: a list, `[5161, 5170]`, or a range, `5161-5164`",
+        default_text="free ones",
+        fills={AgentSpec: "ports"},
+        effect=ChangeEffect.REPLACE,
+        only_for=AgentKind.SERVICE,
+    )
+    host_name: ConfigKey[HostName] = ConfigKey(
+        "localhost",
+        "the name at which health checks and clients reach the members",
+        default_text="localhost; with several hosts, the host's address",
+        fills={AgentSpec: "host_name"},
+        effect=ChangeEffect.REPLACE,
+        only_for=AgentKind.SERVICE,
+    )
+    use_tls: ConfigKey[bool] = ConfigKey(
+        False,
+        "health checks and the balancer connect with [TLS](tls.md)",
+        name="useTLS",
+        fills={AgentSpec: "use_tls", StoreSpec: "use_tls"},
+        only_for=AgentKind.SERVICE,
+    )
+    client_certificate: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "PEM files for members that require a client certificate. The first file may also hold the key",
+        fills={ClientTls: "client_certificate"},
+        only_for=AgentKind.SERVICE,
+    )
+    client_private_key_file: ConfigKey[FileName | None] = ConfigKey(
+        None, client_certificate.meaning, fills={ClientTls: "client_private_key_file"}, only_for=AgentKind.SERVICE
+    )
+    ca_certificate_file: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "the CA certificates for these members, as PEM",
+        default_text="that of `clusterConfig` or `loadBalancerConfig`, else the system's CAs",
+        fills={ClientTls: "ca_certificate_file"},
+        only_for=AgentKind.SERVICE,
+    )
+    service_names: ConfigKey[tuple[ServiceName, ...]] = ConfigKey(
+        (),
+        "the services to check and register, each by itself. Without any, the whole server is checked, and nothing is"
+        " registered",
+        fills={AgentSpec: "service_names"},
+        only_for=AgentKind.SERVICE,
+    )
+    exclude_from_service_registry: ConfigKey[bool] = ConfigKey(
+        False,
+        "members run, but clients do not get their locations",
+        fills={AgentSpec: "exclude_from_registry"},
+        only_for=AgentKind.SERVICE,
+    )
+    cluster_shutdown_action: ConfigKey[ShutdownActionName] = ConfigKey(
+        "none",
+        "what happens to members when the cluster stops. `None`: they keep running, and the next start adopts them. "
+        "`Kill`: they stop",
+        default_text="None",
+        fills={AgentSpec: "shutdown_action"},
+    )
+
+    startup_wait_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
+        8.0,
+        "the time within which a new member must serve. Time that it waits for a CPU does not count",
+        fills={AgentSpec: "startup_deadline_s"},
+        only_for=AgentKind.SERVICE,
+    )
+    start_concurrency: ConfigKey[PositiveProcessCount | None] = ConfigKey(
+        None,
+        "how many members may start at once. The default counts all agents together, and each member for at most 5 "
+        "seconds",
+        default_text="4 per CPU",
+        fills={AgentSpec: "start_concurrency"},
+        only_for=AgentKind.SERVICE,
+    )
+    depends_on: ConfigKey[Conditions] = ConfigKey(
+        {},
+        "the agents that must be ready first: `{Db: serving}`. `serving`: every member serves. `started`: every "
+        "member has a process or has completed. `completed`: every member has exited normally, which makes that agent"
+        " a one-off step. A list means `serving`. Agents stop in reverse order",
+        fills={AgentSpec: "depends_on"},
+        display=PlanDisplay.BY_NAME,
+    )
+
+    restart: ConfigKey[RestartType] = ConfigKey(
+        RestartType.PERMANENT,
+        "when a member restarts: `permanent` always, `transient` after an abnormal end, `temporary` never",
+        fills={RestartSpec: "type"},
+        only_for=AgentKind.SERVICE,
+    )
+    strategy: ConfigKey[Strategy] = ConfigKey(
+        Strategy.ONE_FOR_ONE,
+        "the members that restart with one that ended: `one_for_one` none, `one_for_all` all, `rest_for_one` those "
+        "after it",
+        fills={RestartSpec: "strategy"},
+        only_for=AgentKind.SERVICE,
+    )
+    intensity: ConfigKey[RestartCount | None] = ConfigKey(
+        None,
+        "the agent gives up after more than this many restarts of its members within the period",
+        default_text="no limit",
+        fills={Intensity: "limit"},
+        only_for=AgentKind.SERVICE,
+    )
+    period_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
+        60.0, intensity.meaning, fills={Intensity: "period_s"}, only_for=AgentKind.SERVICE
+    )
+    auto_shutdown: ConfigKey[AutoShutdown] = ConfigKey(
+        AutoShutdown.NEVER,
+        "stops the agent when `any_significant` (one) or `all_significant` of its members have done their work. It "
+        "needs `restart: transient` or `temporary`",
+        fills={RestartSpec: "auto_shutdown"},
+        only_for=AgentKind.SERVICE,
+    )
+    significant: ConfigKey[bool] = ConfigKey(
+        False,
+        "the agent counts for the cluster's `autoShutdown`. It needs `restart: transient` or `temporary`",
+        fills={AgentSpec: "significant"},
+        only_for=AgentKind.SERVICE,
+    )
+    essential: ConfigKey[bool] = ConfigKey(
+        False,
+        "the cluster stops with exit code 1 if the agent gives up, or gives up one member",
+        fills={AgentSpec: "essential"},
+        only_for=AgentKind.SERVICE,
+    )
+    backoff_initial_seconds: ConfigKey[Seconds] = ConfigKey(
+        0.5,
+        "the delay before the second restart in a row. The first is immediate",
+        fills={Backoff: "initial_s"},
+        only_for=AgentKind.SERVICE,
+    )
+    backoff_factor: ConfigKey[BackoffFactor] = ConfigKey(
+        2.0,
+        "the factor by which each further delay grows; at least 1",
+        fills={Backoff: "factor"},
+        only_for=AgentKind.SERVICE,
+    )
+    backoff_max_seconds: ConfigKey[Seconds] = ConfigKey(
+        30.0, "the longest delay", fills={Backoff: "cap_s"}, only_for=AgentKind.SERVICE
+    )
+    backoff_jitter: ConfigKey[Fraction] = ConfigKey(
+        0.1,
+        "the fraction by which a delay varies at random, from 0 to 1",
+        fills={Backoff: "jitter"},
+        only_for=AgentKind.SERVICE,
+    )
+    stable_seconds: ConfigKey[Seconds] = ConfigKey(
+        30.0,
+        "after a member has served this long, its earlier failures no longer count",
+        fills={Backoff: "stable_s"},
+        only_for=AgentKind.SERVICE,
+    )
+
+    probe: ConfigKey[ProbeKind] = ConfigKey(
+        ProbeKind.GRPC,
+        "the kind of health check: `grpc`, `tcp`, `http`, `exec` or `none`",
+        fills={ProbeSpec: "kind"},
+        only_for=AgentKind.SERVICE,
+    )
+    probe_path: ConfigKey[UrlPath] = ConfigKey(
+        "/",
+        "for `http`: the path of the request",
+        fills={ProbeSpec: "path"},
+        display=PlanDisplay.COMMAND_LINE,
+        only_for=AgentKind.SERVICE,
+    )
+    probe_command: ConfigKey[Command] = ConfigKey(
+        "",
+        "for `exec`, required: a command that exits with 0 if the member is healthy",
+        fills={ProbeSpec: "command"},
+        display=PlanDisplay.COMMAND_LINE,
+        only_for=AgentKind.SERVICE,
+    )
+    probe_interval_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
+        None,
+        "the time between two checks",
+        default_text="`heartBeatIntervalSeconds`",
+        fills={ProbeSpec: "interval_s"},
+        only_for=AgentKind.SERVICE,
+    )
+    probe_timeout_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
+        None,
+        "the deadline of one check",
+        default_text="`memberResponseTimeOutSeconds`",
+        fills={ProbeSpec: "timeout_s"},
+        only_for=AgentKind.SERVICE,
+    )
+    failure_threshold: ConfigKey[CheckCount] = ConfigKey(
+        1,
+        "a member is unhealthy after this many failed checks in a row. It leaves discovery after the first",
+        fills={ProbeSpec: "failure_threshold"},
+        only_for=AgentKind.SERVICE,
+    )
+    max_busy_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
+        600.0,
+        "for `grpc`: the cluster replaces a [busy](health.md#busy-or-hung) member that answers no check for this long",
+        fills={ProbeSpec: "busy_s"},
+        only_for=AgentKind.SERVICE,
+    )
+
+    stop_signal: ConfigKey[SignalName] = ConfigKey(
+        "SIGTERM", "the signal that asks a member to exit. Its whole process group gets it", fills={StopSpec: "signal"}
+    )
+    drain_seconds: ConfigKey[Seconds] = ConfigKey(
+        10.0,
+        "the longest wait for running requests before the stop signal. It applies only to members that report their "
+        "load",
+        fills={StopSpec: "drain_s"},
+        only_for=AgentKind.SERVICE,
+    )
+    max_shutdown_time_seconds: ConfigKey[Seconds | None] = ConfigKey(
+        None,
+        "the time from the stop signal to SIGKILL of the process group; 0 kills at once",
+        default_text="`memberMaxShutdownTimeSeconds`",
+        fills={StopSpec: "deadline_s"},
+    )
+
+    recycling_interval_hours: ConfigKey[Hours] = ConfigKey(
+        0.0,
+        "the age at which an idle member is replaced, ±10 %. 0: never",
+        fills={RecyclingSpec: "interval_s"},
+        unit=SECONDS_PER_HOUR,
+        only_for=AgentKind.SERVICE,
+    )
+    recycling_memory_megabytes: ConfigKey[Megabytes] = ConfigKey(
+        0,
+        "the resident memory above which an idle member is replaced. 0: never",
+        fills={RecyclingSpec: "memory_bytes"},
+        unit=BYTES_PER_MEGABYTE,
+        only_for=AgentKind.SERVICE,
+    )
+    max_unavailable: ConfigKey[PositiveProcessCount] = ConfigKey(
+        1,
+        "how many members may be down at once for recycling, or for a replacement without a successor. Failed members"
+        " count. Members that you stopped or drained do not",
+        fills={RecyclingSpec: "max_unavailable"},
+        only_for=AgentKind.SERVICE,
+    )
+    max_surge: ConfigKey[ProcessCount | None] = ConfigKey(
+        None,
+        "how many members may have a [successor](changes.md#how-members-are-replaced) at once. 0: members stop first",
+        default_text="`maxUnavailable`; 0 for members that are not `permanent` or have `probe: none`",
+        fills={RecyclingSpec: "max_surge"},
+        only_for=AgentKind.SERVICE,
+    )
+    never_run_twice: ConfigKey[bool] = ConfigKey(
+        False,
+        "the agent has at most one member on a host, whose process ends before its next one starts. For databases, "
+        "queues and other programs that need their data for themselves. `check` and `doctor` warn of a well-known one"
+        " that may get a successor",
+        fills={AgentSpec: "never_run_twice"},
+        only_for=AgentKind.SERVICE,
+    )
+    settle_seconds: ConfigKey[Seconds] = ConfigKey(
+        5.0,
+        "how long the first successor must serve before the others follow",
+        fills={RecyclingSpec: "settle_s"},
+        only_for=AgentKind.SERVICE,
+    )
+
+    schedule: ConfigKey[Schedule | None] = ConfigKey(
+        None,
+        'when the job runs: a cron expression in quotes, such as `"*/5 * * * *"` or `"@daily"`, or `manual` for '
+        "`quaestor run-now` alone",
+        fills={JobSpec: "schedule"},
+    )
+    time_zone: ConfigKey[TimeZone | None] = ConfigKey(
+        None,
+        "the time zone of the schedule, such as `Europe/Berlin`",
+        default_text="the machine's",
+        fills={JobSpec: "time_zone"},
+        only_for=AgentKind.JOB,
+    )
+    missed_runs: ConfigKey[MissedRuns] = ConfigKey(
+        MissedRuns.SKIP,
+        "for a run that cannot start within a minute of its time: `skip` drops it, `catch_up` runs it as soon as "
+        "possible",
+        fills={JobSpec: "missed"},
+        only_for=AgentKind.JOB,
+    )
+    overlapping_runs: ConfigKey[OverlappingRuns] = ConfigKey(
+        OverlappingRuns.SKIP,
+        "for a run that is due while the last one still runs: `skip` drops it, `queue` runs it afterwards, `replace` "
+        "stops the last one first",
+        fills={JobSpec: "overlapping"},
+        only_for=AgentKind.JOB,
+    )
+    max_run_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
+        None,
+        "the cluster stops a run that takes longer, and counts it as failed. A one-off step may have it too, for its "
+        "run in a change",
+        default_text="no limit; 3600 for a one-off step",
+        fills={AgentSpec: "max_run_s", JobSpec: "max_run_s"},
+        only_for=AgentKind.JOB,
+    )
+
+    working_directory: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "the directory in which members start",
+        default_text="the launcher's",
+        fills={AgentSpec: "working_directory"},
+        effect=ChangeEffect.REPLACE,
+    )
+    user: ConfigKey[str | None] = ConfigKey(
+        None,
+        "the name or number of the user. Members also get that user's groups. Only root can set another user",
+        default_text="the launcher's",
+        fills={AgentSpec: "user"},
+        effect=ChangeEffect.REPLACE,
+    )
+    umask: ConfigKey[Umask | None] = ConfigKey(
+        None,
+        "an octal number with its leading zero: `022`",
+        default_text="the launcher's",
+        fills={AgentSpec: "umask"},
+        effect=ChangeEffect.REPLACE,
+        display=PlanDisplay.OCTAL,
+    )
+    rlimits: ConfigKey[Mapping[RlimitName, RlimitValue]] = ConfigKey(
+        {},
+        "limits of getrlimit(2) in lower case, such as `{nofile: 4096, core: unlimited}`. Each sets the soft and the "
+        "hard limit",
+        fills={AgentSpec: "rlimits"},
+        effect=ChangeEffect.REPLACE,
+        display=PlanDisplay.RLIMITS,
+    )
+    memory_limit_megabytes: ConfigKey[Megabytes] = ConfigKey(
+        0,
+        "the [memory limit](limits.md) of each member with its children. The kernel kills a member that exceeds it. "
+        "0: no limit",
+        fills={AgentSpec: "memory_limit_bytes"},
+        unit=BYTES_PER_MEGABYTE,
+        is_zero_unset=True,
+        effect=ChangeEffect.REPLACE,
+    )
+    cpu_limit: ConfigKey[CpuCount] = ConfigKey(
+        0.0,
+        "the CPUs that each member with its children may use, such as `0.5`; at least 0.01. 0: no limit",
+        fills={AgentSpec: "cpu_limit"},
+        is_zero_unset=True,
+        effect=ChangeEffect.REPLACE,
+    )
+    log_max_megabytes: ConfigKey[Megabytes] = ConfigKey(
+        10,
+        "the size at which a member's log is [rotated](logs.md#rotation). 0: never",
+        fills={OutputSpec: "max_bytes"},
+        unit=BYTES_PER_MEGABYTE,
+    )
+    log_files: ConfigKey[FileCount] = ConfigKey(5, "how many rotated files are kept", fills={OutputSpec: "files"})
+
+    endpoints: ConfigKey[tuple[Endpoint, ...]] = ConfigKey(
+        (),
+        "further endpoints of the same etcd, `[host:port, ...]`. quaestor uses the first that answers",
+        fills={StoreSpec: "endpoints"},
+        display=PlanDisplay.ENDPOINTS,
+    )
+    hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
+        (),
+        "the hosts that run the agent, each with `processCount` members. For `KeyValueStore`: [the hosts of "
+        "etcd](etcd.md#etcd-on-several-hosts)",
+        default_text="all",
+        fills={AgentSpec: "hosts"},
+    )
+    peer_port: ConfigKey[Port | None] = ConfigKey(
+        None,
+        "the port at which the members of etcd reach each other",
+        default_text="the first of `ports`, plus 1",
+        effect=ChangeEffect.REPLACE,
+    )
+    data_directory: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "the [data directory](etcd.md#data) of an etcd that the cluster starts",
+        default_text="`/var/lib/quaestor/CLUSTER/etcd-PORT` for root",
+        effect=ChangeEffect.REPLACE,
+    )
+    lease_ttl_seconds: ConfigKey[LeaseSeconds] = ConfigKey(
+        10.0, "the time after which the entries of a lost host vanish, from 2 to 3600", fills={StoreSpec: "lease_ttl_s"}
+    )
+    store_user: ConfigKey[UserName | None] = ConfigKey(
+        None, "the etcd user", default_text="`QUAESTOR_ETCD_USER`", fills={StoreSpec: "user"}
+    )
+    store_password_file: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "a file with the password in its first line. Only its owner may have access",
+        default_text="`QUAESTOR_ETCD_PASSWORD`",
+        fills={StoreSpec: "password_file"},
+    )
+
+
+PROBE_KEYS: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
+"""The keys that belong to one kind of health check."""
+
+JOB_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.JOB)
+"""The keys of an agent that need `schedule`. A one-off step may have `maxRunSeconds` too."""
+
+SERVICE_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.SERVICE)
+"""The keys of an agent that have no meaning beside `schedule`."""

@@ -1,0 +1,121 @@
+"""The keys of the receivers in `notify` of `clusterConfig`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from quaestor_actors.core.keys.declaration import ConfigKey, PlanDisplay, SectionKeys
+from quaestor_actors.core.keys.value_types import (
+    Command,
+    FileName,
+    HeaderName,
+    HeaderValue,
+    HostName,
+    MailAddress,
+    Name,
+    Password,
+    Port,
+    Seconds,
+    Subsection,
+    UserName,
+    WebAddress,
+)
+from quaestor_actors.core.spec import (
+    IncidentKind,
+    MailSpec,
+    ReceiverSpec,
+    WebhookSpec,
+)
+
+
+class WebhookKeys(SectionKeys):
+    """The keys of a receiver's `webhook`."""
+
+    url: ConfigKey[WebAddress | None] = ConfigKey(
+        None,
+        "in `webhook`: the URL, which may be a secret",
+        default_text="required",
+        fills={WebhookSpec: "url"},
+        display=PlanDisplay.SECRET,
+    )
+    headers: ConfigKey[Mapping[HeaderName, HeaderValue]] = ConfigKey(
+        {},
+        'in `webhook`: further headers, such as `{Authorization: "Bearer {secret:token}"}`',
+        fills={WebhookSpec: "headers"},
+        display=PlanDisplay.SECRET_BY_NAME,
+    )
+    body: ConfigKey[object] = ConfigKey(
+        None,
+        "in `webhook`: the document to send as JSON. It may contain [placeholders](alerts.md#the-message) such as "
+        "`{Summary}`",
+        default_text="[the message](alerts.md#the-message)",
+        fills={WebhookSpec: "body"},
+        display=PlanDisplay.SECRET,
+    )
+
+
+class MailKeys(SectionKeys):
+    """The keys of a receiver's `mail`."""
+
+    host: ConfigKey[HostName | None] = ConfigKey(
+        None, "in `mail`: the SMTP server", default_text="required", fills={MailSpec: "host"}
+    )
+    port: ConfigKey[Port] = ConfigKey(
+        587, "in `mail`: its port. 465 uses TLS from the start, and any other port STARTTLS", fills={MailSpec: "port"}
+    )
+    sender: ConfigKey[MailAddress | None] = ConfigKey(
+        None, "in `mail`: the sender's address", name="from", default_text="required", fills={MailSpec: "sender"}
+    )
+    to: ConfigKey[tuple[MailAddress, ...]] = ConfigKey(
+        (), "in `mail`: the recipients", default_text="required", fills={MailSpec: "to"}
+    )
+    user: ConfigKey[UserName | None] = ConfigKey(
+        None, "in `mail`: the credentials. Write the password as `{secret:NAME}`", fills={MailSpec: "user"}
+    )
+    password: ConfigKey[Password] = ConfigKey("", user.meaning, fills={MailSpec: "password"})
+
+
+class NotifyKeys(SectionKeys):
+    """The keys of one receiver in `notify` of `clusterConfig`."""
+
+    program: ConfigKey[Command] = ConfigKey(
+        "",
+        "a command that gets each message as JSON on its standard input. It runs as the cluster's user",
+        fills={ReceiverSpec: "program"},
+        display=PlanDisplay.COMMAND_LINE,
+    )
+    webhook: ConfigKey[Subsection | None] = ConfigKey(
+        None,
+        "an HTTP request for each message, with the keys `url`, `headers` and `body`",
+        fills={ReceiverSpec: "webhook"},
+        section=WebhookKeys,
+    )
+    mail: ConfigKey[Subsection | None] = ConfigKey(
+        None,
+        "a mail for each message, with the keys from `host` to `password`",
+        fills={ReceiverSpec: "mail"},
+        section=MailKeys,
+    )
+    secrets_file: ConfigKey[FileName | None] = ConfigKey(
+        None,
+        "a private file with a line `NAME SECRET` for each `{secret:NAME}` in `webhook` and `mail`",
+        fills={ReceiverSpec: "secrets_file"},
+    )
+    incidents: ConfigKey[tuple[IncidentKind, ...]] = ConfigKey(
+        (),
+        "the kinds to report: `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `etcd_space`, `deploy_failed`, "
+        "`certificate`, `job_failed`",
+        default_text="all",
+        fills={ReceiverSpec: "incidents"},
+    )
+    agents: ConfigKey[tuple[Name, ...]] = ConfigKey(
+        (),
+        "reports only the incidents of these agents and actors",
+        default_text="all incidents",
+        fills={ReceiverSpec: "agents"},
+    )
+    unhealthy_seconds: ConfigKey[Seconds] = ConfigKey(
+        60.0,
+        "how long a member must be unhealthy, a host lost, or etcd down, before it is an incident",
+        fills={ReceiverSpec: "unhealthy_s"},
+    )

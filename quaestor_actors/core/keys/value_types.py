@@ -1,0 +1,88 @@
+"""The types of the keys' values.
+
+A number has its `Bounds`. A type with a label has a rule of its own in `quaestor_actors.config.keys.value_rules`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Final, NamedTuple
+
+from quaestor_actors.core.spec import MAX_MEMBERS, Condition
+
+
+class Bounds(NamedTuple):
+    """The range of a number."""
+
+    minimum: int
+    maximum: int
+    excludes_minimum: bool = False
+
+
+# The longest wait for every timer of the platform: poll() counts milliseconds in 32 bits.
+_MAX_SECONDS: Final = 2_000_000
+
+Seconds = Annotated[float, Bounds(0, _MAX_SECONDS)]
+PositiveSeconds = Annotated[float, Bounds(0, _MAX_SECONDS, excludes_minimum=True)]
+# With less, a machine would lose its leases in a short pause. With more, clients would get dead hosts for too long.
+LeaseSeconds = Annotated[float, Bounds(2, 3600)]
+Hours = Annotated[float, Bounds(0, 1_000_000)]
+# After 64 delays the product still fits into a float.
+BackoffFactor = Annotated[float, Bounds(1, 1000)]
+Fraction = Annotated[float, Bounds(0, 1)]
+Megabytes = Annotated[int, Bounds(0, 1_000_000_000)]
+CpuCount = Annotated[float, Bounds(0, 10_000), "CPU count"]
+FileCount = Annotated[int, Bounds(0, 1000)]
+ProcessCount = Annotated[int, Bounds(0, MAX_MEMBERS)]
+PositiveProcessCount = Annotated[int, Bounds(1, MAX_MEMBERS)]
+RetryCount = Annotated[int, Bounds(0, 1_000_000_000)]
+RestartCount = Annotated[int, Bounds(0, 100_000)]
+CheckCount = Annotated[int, Bounds(1, 1_000_000)]
+Capacity = Annotated[int, Bounds(1, 1_000_000)]
+# gRPC makes five attempts at most.
+XdsRetries = Annotated[int, Bounds(0, 4)]
+
+FrontendCount = Annotated[int, "frontend count"]
+Port = Annotated[int, "port"]
+RlimitValue = Annotated[int, "rlimit value"]
+Umask = Annotated[int, "umask"]
+
+ActorName = Annotated[str, "actor name"]
+Arguments = Annotated[str, "arguments"]
+Capability = Annotated[str, "capability"]
+ClassName = Annotated[str, "class name"]
+"""The name of a class. Only its form is validated; whether the class exists is checked later."""
+Command = Annotated[str, "command"]
+Domain = Annotated[str, "domain"]
+FileName = Annotated[str, "file name"]
+HeaderName = Annotated[str, "header name"]
+HeaderValue = Annotated[str, "header value"]
+HostAddress = Annotated[str, "host address"]
+HostLabel = Annotated[str, "host label"]
+HostName = Annotated[str, "host name"]
+MailAddress = Annotated[str, "mail address"]
+MetadataKey = Annotated[str, "metadata key"]
+Name = Annotated[str, "name"]
+Network = Annotated[str, "network"]
+Password = Annotated[str, "password"]
+RankingName = Annotated[str, "ranking name"]
+"""The name of a ranking. Only its form is validated; whether the ranking exists is checked later."""
+ReceiverName = Annotated[str, "receiver name"]
+RlimitName = Annotated[str, "rlimit name"]
+Schedule = Annotated[str, "schedule"]
+ScopedServiceName = Annotated[str, "scoped service name"]
+ServiceName = Annotated[str, "service name"]
+ShutdownActionName = Annotated[str, "shutdown action"]
+SignalName = Annotated[str, "signal name"]
+TimeZone = Annotated[str, "time zone"]
+UrlPath = Annotated[str, "URL path"]
+UserName = Annotated[str, "user name"]
+VariableName = Annotated[str, "variable name"]
+WebAddress = Annotated[str, "web address"]
+
+Conditions = Annotated[Mapping[str, Condition], "conditions"]
+Endpoint = Annotated[tuple[str, int], "endpoint"]
+Subsection = Mapping[str, object]
+"""A mapping whose keys are validated later, against the `section` of its key."""
+SwitchedSubsection = Annotated[Subsection | None, "subsection or boolean"]
+"""A `Subsection`, for which `true` stands for an empty one, and `false` for none."""
