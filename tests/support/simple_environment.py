@@ -377,14 +377,14 @@ class Marked:
         self._world = world
         self._directory = directory
 
-    def end(self, agents: Iterable[str], is_over: Callable[[Slot], bool]) -> dict[ProcessId, Slot]:
+    def kill_members(self, agents: Iterable[str], must_stop: Callable[[Slot], bool]) -> dict[ProcessId, Slot]:
         ended = {}
         for process in self._world.processes.alive:
             for agent in agents:
                 mark = f"{self._directory}/{agent}.json {agent}/"
                 if process.tag.startswith(mark):
                     slot = Slot(agent, int(process.tag.removeprefix(mark).partition(" ")[0]))
-                    if is_over(slot):
+                    if must_stop(slot):
                         ended[process.id] = slot
                         self._world.processes.send(process, signal.SIGKILL)
         return ended
