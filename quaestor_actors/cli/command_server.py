@@ -18,11 +18,11 @@ import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import NoReturn, TextIO
+from typing import NoReturn, Protocol, TextIO
 
 import setproctitle
 
-from quaestor_actors.cli import dispatch, handover
+from quaestor_actors.cli import handover
 from quaestor_actors.cli.loaded_code import LoadedCode
 from quaestor_actors.daemon.launcher.command_socket import is_from_same_user
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -47,6 +47,16 @@ _launcher_streams: list[TextIO | None] = []
 """The standard streams of the launcher."""
 
 
+class CommandRunner(Protocol):
+    """The commands of `quaestor`. They are passed in, because one of them runs the launcher."""
+
+    def import_command(self, name: str) -> object:
+        """Import what a command needs, so that later runs of it begin sooner."""
+
+    def run_command(self, arguments: Sequence[str]) -> NoReturn:
+        """Run one command, and exit with its code."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandoverRequest:
     """A command that a client hands over."""
@@ -66,7 +76,9 @@ class _CommandProcess:
     client: socket.socket
 
 
-def serve(listener: socket.socket, first_client: socket.socket, code: LoadedCode, *, cluster: str) -> None:
+def serve(
+    listener: socket.socket, first_client: socket.socket, code: LoadedCode, runner: CommandRunner, *, cluster: str
+) -> None:
     """Run the command of the first connection and those that follow, until there is none for a while.
 
     The launcher calls this in a process that it has just forked.
@@ -75,13 +87,14 @@ def serve(listener: socket.socket, first_client: socket.socket, code: LoadedCode
         listener: the socket through which further commands come.
         first_client: the connection through which the first command has come.
         code: the code that the launcher has loaded.
+        runner: the commands.
         cluster: the name of the launcher's cluster.
     """
     # This must come before the environment is changed: the title is written into the same memory.
     setproctitle.setproctitle(f"quaestor: {cluster}: commands")
     launcher_pidfd = system_calls.pidfd_open(os.getppid())
     _detach_from_launcher(kept_fds={listener.fileno(), first_client.fileno(), launcher_pidfd})
-    _CommandServer(listener, launcher_pidfd, code).run(first_client)
+    _CommandServer(listener, launcher_pidfd, code, runner).run(first_client)
 
 
 def _detach_from_launcher(kept_fds: set[int]) -> None:
@@ -113,10 +126,11 @@ def _close_all_but(kept_fds: set[int]) -> None:
 class _CommandServer:
     """Forks the commands, and watches them and their clients."""
 
-    def __init__(self, listener: socket.socket, launcher_pidfd: int, code: LoadedCode) -> None:
+    def __init__(self, listener: socket.socket, launcher_pidfd: int, code: LoadedCode, runner: CommandRunner) -> None:
         self._listener = listener
         self._launcher_pidfd = launcher_pidfd
         self._code = code
+        self._runner = runner
         self._running_commands: list[_CommandProcess] = []
         self._poll = select.poll()
         self._poll.register(listener, select.POLLIN)
@@ -147,7 +161,7 @@ class _CommandServer:
 
     def _import_commands(self) -> None:
         for command in handover.HANDOVER_COMMANDS:
-            dispatch.import_without_gc(f"quaestor_actors.cli.commands.{dispatch.COMMANDS[command][0]}")
+            self._runner.import_command(command)
         if self._code.is_current():
             self._code = LoadedCode()
 
@@ -158,7 +172,7 @@ class _CommandServer:
             return
         pid = os.fork()
         if pid == 0:
-            _serve_client(client, self._code)
+            _serve_client(client, self._code, self._runner)
         command = _CommandProcess(pid=pid, pidfd=system_calls.pidfd_open(pid), client=client)
         self._running_commands.append(command)
         self._poll.register(command.pidfd, select.POLLIN)
@@ -180,7 +194,7 @@ class _CommandServer:
         self._running_commands.remove(command)
 
 
-def _serve_client(client: socket.socket, code: LoadedCode) -> NoReturn:
+def _serve_client(client: socket.socket, code: LoadedCode, runner: CommandRunner) -> NoReturn:
     """Run the command of a client in this process, which was forked for it."""
     exit_code = int(ExitCode.FAILED)
     try:
@@ -194,7 +208,7 @@ def _serve_client(client: socket.socket, code: LoadedCode) -> NoReturn:
             confirmation, descriptors, _, _ = socket.recv_fds(client, len(handover.GO_MESSAGE), _DESCRIPTOR_COUNT)
             if confirmation == handover.GO_MESSAGE:
                 _install_client_descriptors(descriptors)
-                exit_code = _run_command(request.argv[1:])
+                exit_code = _run_command(runner, request.argv[1:])
     except KeyboardInterrupt:
         exit_code = ExitCode.INTERRUPTED
     finally:
@@ -269,10 +283,10 @@ def _open_streams() -> None:
     vars(sys).update(__stdin__=stdin, __stdout__=stdout, __stderr__=stderr)
 
 
-def _run_command(arguments: tuple[str, ...]) -> int:
+def _run_command(runner: CommandRunner, arguments: tuple[str, ...]) -> int:
     """Run a command, and return the exit code that Python would exit with."""
     try:
-        dispatch.run_command(arguments)
+        runner.run_command(arguments)
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else ExitCode.OK
     except KeyboardInterrupt:

@@ -5,15 +5,14 @@ from __future__ import annotations
 import contextlib
 import errno
 import gc
-import importlib
 import inspect
 import os
 import sys
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
+from enum import StrEnum
 from io import TextIOWrapper
-from types import ModuleType
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import click
 
@@ -27,61 +26,336 @@ if TYPE_CHECKING:
 EXAMPLE_PREFIX = "Example: "
 """The text with which the last paragraph of a command's docstring begins."""
 
-COMMANDS = {
-    # The command; its module in `cli.commands`; its function there; its description in `quaestor --help`.
-    "init": ("init", "init", "Write a configuration for your program."),
-    "import": ("importing", "import_", "Translate the files of supervisord, pm2, systemd and others."),
-    "check": ("check", "check", "Check the configuration for errors."),
-    "cluster": ("launch", "cluster", "Run your cluster, or the sample, until Ctrl+C."),
-    "status": ("status", "status", "Show the members of a running cluster."),
-    "down": ("down", "down", "Stop a running cluster."),
-    "logs": ("logs", "logs", "Show the output of members."),
-    "explain": ("explain", "explain", "Show why a member is in its state, and what to do."),
-    "events": ("events", "events", "Show the events of a running or stopped cluster."),
-    "top": ("top", "top", "Watch the members, with CPU, memory and load."),
-    "tree": ("status", "tree", "Show the actors and members as a tree."),
-    "hosts": ("hosts", "hosts", "Show the hosts of a cluster."),
-    "wait": ("wait", "wait", "Wait until members are serving, or have stopped."),
-    "doctor": ("doctor", "doctor", "Find problems with the clusters on this machine."),
-    "notify": ("notify", "notify", "Show the receivers of incidents, or send a test message."),
-    "restart": ("control", "restart", "Stop members gracefully, and start them again."),
-    "stop": ("control", "stop", "Stop members until you start them again."),
-    "start": ("control", "start", "Start members, or put drained ones back into discovery."),
-    "drain": ("control", "drain", "Take members out of discovery, and keep them running."),
-    "run-now": ("control", "run_now", "Run a job now, and wait for its result."),
-    "scale": ("scale", "scale", "Change the number of members of an agent."),
-    "plan": ("plan", "plan", "Show what the configuration files would change."),
-    "apply": ("apply", "apply", "Read the configuration again, and wait until it is in force."),
-    "promote": ("trial", "promote", "Give the canaries' configuration to all members."),
-    "abort": ("trial", "abort", "Roll back a configuration that is on trial."),
-    "history": ("history", "history", "Show the configurations that were in force."),
-    "rollback": ("rollback", "rollback", "Roll back to a previous configuration."),
-    "backup": ("backup", "backup", "Write shared states and the records of jobs to a file."),
-    "restore": ("backup", "restore", "Restore a backup, and raise all fencing tokens."),
-    "discover": ("discover", "discover", "Ask the balancer where a service is."),
-    "health": ("health", "health", "Ask a server whether it is serving."),
-    "load": ("load", "load", "Ask a server how busy it is."),
-    "registry": ("registry", "registry", "Show the registered services, or remove an entry."),
-    "xds": ("xds", "xds", "Show the xDS clients, and what each has received."),
-    "api": ("api", "api", "Print the address of the HTTP API, or a token for it."),
-    "xds-bootstrap": ("xds_bootstrap", "xds_bootstrap", "Print what gRPC clients need to use xDS."),
-    "peers": ("peers", "peers", "Show groups of services, their members and leaders."),
-    "load-balancer": ("launch", "load_balancer", "Run only the balancer, for services that run elsewhere."),
-    "install-service": ("install_service", "install_service", "Write the systemd unit file for a cluster."),
-    "chaos": ("chaos", "chaos", "Inject faults into a test cluster, and check that it recovers."),
-    "schema": ("schema", "schema", "Print the JSON schema of a configuration file, for editors."),
-    "completion": ("completion", "completion", "Print the completion script for a shell."),
-    "version": ("version", "version", "Show the versions of quaestor and its libraries."),
-}
-"""All commands, in the order in which a new user needs them."""
 
-HELP_SECTIONS = {
-    "Begin": ("init", "check", "cluster", "status", "down"),
-    "Look": ("logs", "explain", "events", "top", "tree", "hosts", "wait", "doctor"),
-    "Change": ("restart", "stop", "start", "drain", "scale", "plan", "apply", "history", "rollback"),
-    "Services": ("discover", "health", "registry", "xds-bootstrap", "peers"),
-}
-"""The commands that `quaestor --help` describes. It only names the others, so that it fits one screen."""
+class HelpSection(StrEnum):
+    """The headings of `quaestor --help`. It only names the commands without one, so that it fits one screen."""
+
+    BEGIN = "Begin"
+    LOOK = "Look"
+    CHANGE = "Change"
+    SERVICES = "Services"
+
+
+_ImportCommand = Callable[[], click.Command]
+
+
+class CommandDeclaration(NamedTuple):
+    """What is known of a command without importing it."""
+
+    summary: str
+    section: HelpSection | None
+    import_command: _ImportCommand
+
+
+COMMANDS: dict[str, CommandDeclaration] = {}
+"""All commands, in the order in which a new user needs them, which is that of their declarations."""
+
+
+def _declare(name: str, summary: str, section: HelpSection | None = None) -> Callable[[_ImportCommand], None]:
+    """Return a decorator that adds a command to `COMMANDS`, with the function that imports it."""
+    return lambda import_command: COMMANDS.update({name: CommandDeclaration(summary, section, import_command)})
+
+
+@_declare("init", "Write a configuration for your program.", HelpSection.BEGIN)
+def _import_init() -> click.Command:
+    from quaestor_actors.cli.commands.init import init
+
+    return init
+
+
+@_declare("import", "Translate the files of supervisord, pm2, systemd and others.")
+def _import_import() -> click.Command:
+    from quaestor_actors.cli.commands.importing import import_
+
+    return import_
+
+
+@_declare("check", "Check the configuration for errors.", HelpSection.BEGIN)
+def _import_check() -> click.Command:
+    from quaestor_actors.cli.commands.check import check
+
+    return check
+
+
+@_declare("cluster", "Run your cluster, or the sample, until Ctrl+C.", HelpSection.BEGIN)
+def _import_cluster() -> click.Command:
+    from quaestor_actors.cli.commands.launch import cluster
+
+    return cluster
+
+
+@_declare("status", "Show the members of a running cluster.", HelpSection.BEGIN)
+def _import_status() -> click.Command:
+    from quaestor_actors.cli.commands.status import status
+
+    return status
+
+
+@_declare("down", "Stop a running cluster.", HelpSection.BEGIN)
+def _import_down() -> click.Command:
+    from quaestor_actors.cli.commands.down import down
+
+    return down
+
+
+@_declare("logs", "Show the output of members.", HelpSection.LOOK)
+def _import_logs() -> click.Command:
+    from quaestor_actors.cli.commands.logs import logs
+
+    return logs
+
+
+@_declare("explain", "Show why a member is in its state, and what to do.", HelpSection.LOOK)
+def _import_explain() -> click.Command:
+    from quaestor_actors.cli.commands.explain import explain
+
+    return explain
+
+
+@_declare("events", "Show the events of a running or stopped cluster.", HelpSection.LOOK)
+def _import_events() -> click.Command:
+    from quaestor_actors.cli.commands.events import events
+
+    return events
+
+
+@_declare("top", "Watch the members, with CPU, memory and load.", HelpSection.LOOK)
+def _import_top() -> click.Command:
+    from quaestor_actors.cli.commands.top import top
+
+    return top
+
+
+@_declare("tree", "Show the actors and members as a tree.", HelpSection.LOOK)
+def _import_tree() -> click.Command:
+    from quaestor_actors.cli.commands.status import tree
+
+    return tree
+
+
+@_declare("hosts", "Show the hosts of a cluster.", HelpSection.LOOK)
+def _import_hosts() -> click.Command:
+    from quaestor_actors.cli.commands.hosts import hosts
+
+    return hosts
+
+
+@_declare("wait", "Wait until members are serving, or have stopped.", HelpSection.LOOK)
+def _import_wait() -> click.Command:
+    from quaestor_actors.cli.commands.wait import wait
+
+    return wait
+
+
+@_declare("doctor", "Find problems with the clusters on this machine.", HelpSection.LOOK)
+def _import_doctor() -> click.Command:
+    from quaestor_actors.cli.commands.doctor import doctor
+
+    return doctor
+
+
+@_declare("notify", "Show the receivers of incidents, or send a test message.")
+def _import_notify() -> click.Command:
+    from quaestor_actors.cli.commands.notify import notify
+
+    return notify
+
+
+@_declare("restart", "Stop members gracefully, and start them again.", HelpSection.CHANGE)
+def _import_restart() -> click.Command:
+    from quaestor_actors.cli.commands.control import restart
+
+    return restart
+
+
+@_declare("stop", "Stop members until you start them again.", HelpSection.CHANGE)
+def _import_stop() -> click.Command:
+    from quaestor_actors.cli.commands.control import stop
+
+    return stop
+
+
+@_declare("start", "Start members, or put drained ones back into discovery.", HelpSection.CHANGE)
+def _import_start() -> click.Command:
+    from quaestor_actors.cli.commands.control import start
+
+    return start
+
+
+@_declare("drain", "Take members out of discovery, and keep them running.", HelpSection.CHANGE)
+def _import_drain() -> click.Command:
+    from quaestor_actors.cli.commands.control import drain
+
+    return drain
+
+
+@_declare("run-now", "Run a job now, and wait for its result.")
+def _import_run_now() -> click.Command:
+    from quaestor_actors.cli.commands.control import run_now
+
+    return run_now
+
+
+@_declare("scale", "Change the number of members of an agent.", HelpSection.CHANGE)
+def _import_scale() -> click.Command:
+    from quaestor_actors.cli.commands.scale import scale
+
+    return scale
+
+
+@_declare("plan", "Show what the configuration files would change.", HelpSection.CHANGE)
+def _import_plan() -> click.Command:
+    from quaestor_actors.cli.commands.plan import plan
+
+    return plan
+
+
+@_declare("apply", "Read the configuration again, and wait until it is in force.", HelpSection.CHANGE)
+def _import_apply() -> click.Command:
+    from quaestor_actors.cli.commands.apply import apply
+
+    return apply
+
+
+@_declare("promote", "Give the canaries' configuration to all members.")
+def _import_promote() -> click.Command:
+    from quaestor_actors.cli.commands.trial import promote
+
+    return promote
+
+
+@_declare("abort", "Roll back a configuration that is on trial.")
+def _import_abort() -> click.Command:
+    from quaestor_actors.cli.commands.trial import abort
+
+    return abort
+
+
+@_declare("history", "Show the configurations that were in force.", HelpSection.CHANGE)
+def _import_history() -> click.Command:
+    from quaestor_actors.cli.commands.history import history
+
+    return history
+
+
+@_declare("rollback", "Roll back to a previous configuration.", HelpSection.CHANGE)
+def _import_rollback() -> click.Command:
+    from quaestor_actors.cli.commands.rollback import rollback
+
+    return rollback
+
+
+@_declare("backup", "Write shared states and the records of jobs to a file.")
+def _import_backup() -> click.Command:
+    from quaestor_actors.cli.commands.backup import backup
+
+    return backup
+
+
+@_declare("restore", "Restore a backup, and raise all fencing tokens.")
+def _import_restore() -> click.Command:
+    from quaestor_actors.cli.commands.backup import restore
+
+    return restore
+
+
+@_declare("discover", "Ask the balancer where a service is.", HelpSection.SERVICES)
+def _import_discover() -> click.Command:
+    from quaestor_actors.cli.commands.discover import discover
+
+    return discover
+
+
+@_declare("health", "Ask a server whether it is serving.", HelpSection.SERVICES)
+def _import_health() -> click.Command:
+    from quaestor_actors.cli.commands.health import health
+
+    return health
+
+
+@_declare("load", "Ask a server how busy it is.")
+def _import_load() -> click.Command:
+    from quaestor_actors.cli.commands.load import load
+
+    return load
+
+
+@_declare("registry", "Show the registered services, or remove an entry.", HelpSection.SERVICES)
+def _import_registry() -> click.Command:
+    from quaestor_actors.cli.commands.registry import registry
+
+    return registry
+
+
+@_declare("xds", "Show the xDS clients, and what each has received.")
+def _import_xds() -> click.Command:
+    from quaestor_actors.cli.commands.xds import xds
+
+    return xds
+
+
+@_declare("api", "Print the address of the HTTP API, or a token for it.")
+def _import_api() -> click.Command:
+    from quaestor_actors.cli.commands.api import api
+
+    return api
+
+
+@_declare("xds-bootstrap", "Print what gRPC clients need to use xDS.", HelpSection.SERVICES)
+def _import_xds_bootstrap() -> click.Command:
+    from quaestor_actors.cli.commands.xds_bootstrap import xds_bootstrap
+
+    return xds_bootstrap
+
+
+@_declare("peers", "Show groups of services, their members and leaders.", HelpSection.SERVICES)
+def _import_peers() -> click.Command:
+    from quaestor_actors.cli.commands.peers import peers
+
+    return peers
+
+
+@_declare("load-balancer", "Run only the balancer, for services that run elsewhere.")
+def _import_load_balancer() -> click.Command:
+    from quaestor_actors.cli.commands.launch import load_balancer
+
+    return load_balancer
+
+
+@_declare("install-service", "Write the systemd unit file for a cluster.")
+def _import_install_service() -> click.Command:
+    from quaestor_actors.cli.commands.install_service import install_service
+
+    return install_service
+
+
+@_declare("chaos", "Inject faults into a test cluster, and check that it recovers.")
+def _import_chaos() -> click.Command:
+    from quaestor_actors.cli.commands.chaos import chaos
+
+    return chaos
+
+
+@_declare("schema", "Print the JSON schema of a configuration file, for editors.")
+def _import_schema() -> click.Command:
+    from quaestor_actors.cli.commands.schema import schema
+
+    return schema
+
+
+@_declare("completion", "Print the completion script for a shell.")
+def _import_completion() -> click.Command:
+    from quaestor_actors.cli.commands.completion import completion
+
+    return completion
+
+
+@_declare("version", "Show the versions of quaestor and its libraries.")
+def _import_version() -> click.Command:
+    from quaestor_actors.cli.commands.version import version
+
+    return version
+
 
 ALIASES = {
     "ps": "status",
@@ -99,20 +373,41 @@ HELP_COMMAND = "help"
 MIN_PYTHON_VERSION = (3, 11)
 
 
-def import_without_gc(name: str) -> ModuleType:
-    """Import a module and its dependencies with the garbage collector off.
+class Dispatcher:
+    """Imports and runs commands. The commands that start a launcher get it as click's `obj`, and pass it on."""
 
-    Imported objects stay until the end. Collecting garbage among them again and again, and once more at the end, takes
-    a fifth of the time of a command such as `status`.
-    """
-    if name in sys.modules:
-        return sys.modules[name]
-    gc.disable()
-    try:
-        return importlib.import_module(name)
-    finally:
-        gc.freeze()
-        gc.enable()
+    def import_command(self, name: str) -> click.Command:
+        """Import a command with the garbage collector off.
+
+        Imported objects stay until the end. Collecting garbage among them again and again, and once more at the end,
+        takes a fifth of the time of a command such as `status`.
+        """
+        module_count = len(sys.modules)
+        gc.disable()
+        try:
+            return COMMANDS[name].import_command()
+        finally:
+            if len(sys.modules) != module_count:
+                gc.freeze()
+            gc.enable()
+
+    def run_command(self, arguments: Sequence[str]) -> NoReturn:
+        """Run one command with UTF-8 and all three standard streams, and exit with its code."""
+        if sys.getfilesystemencoding() != "utf-8" and sys.executable:
+            # The directory of a cluster with an umlaut in its name would depend on the locale of each shell.
+            os.execv(sys.executable, (sys.executable, "-X", "utf8", *sys.orig_argv[1:]))  # noqa: S606 - this command itself
+        if None in {sys.stdin, sys.stdout, sys.stderr}:
+            # Usually all three are open.
+            from quaestor_actors.adapters.machine.standard_streams import open_missing_streams
+
+            open_missing_streams()
+        try:
+            _run_and_exit(arguments)
+        finally:
+            _flush_output()
+
+
+DISPATCHER = Dispatcher()
 
 
 @contextlib.contextmanager
@@ -167,11 +462,7 @@ class LazyGroup(click.Group):
 
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
         """Import and return one command."""
-        if name not in COMMANDS:
-            return None
-        module, attribute, _ = COMMANDS[name]
-        command: click.Command = getattr(import_without_gc(f"quaestor_actors.cli.commands.{module}"), attribute)
-        return with_example_last(command)
+        return with_example_last(DISPATCHER.import_command(name)) if name in COMMANDS else None
 
     def make_context(self, *arguments: Any, **others: Any) -> click.Context:
         """Read the command line, which may print help."""
@@ -219,7 +510,7 @@ class LazyGroup(click.Group):
         from click.shell_completion import CompletionItem
 
         commands = [
-            CompletionItem(name, help=text) for name, (_, _, text) in COMMANDS.items() if name.startswith(incomplete)
+            CompletionItem(name, help=each.summary) for name, each in COMMANDS.items() if name.startswith(incomplete)
         ]
         if HELP_COMMAND.startswith(incomplete):
             commands.append(CompletionItem(HELP_COMMAND, help="Explain a command."))
@@ -231,15 +522,16 @@ class LazyGroup(click.Group):
         formatter.write_paragraph()
         formatter.write_text(str(self.help))
         formatter.write_paragraph()
-        width = max(len(name) for names in HELP_SECTIONS.values() for name in names)
-        for heading, names in HELP_SECTIONS.items():
-            formatter.write_heading(heading)
+        width = max(len(name) for name, each in COMMANDS.items() if each.section is not None)
+        for section in HelpSection:
+            formatter.write_heading(section)
             formatter.indent()
-            formatter.write_dl([(name.ljust(width), COMMANDS[name][2]) for name in names])
+            formatter.write_dl(
+                [(name.ljust(width), each.summary) for name, each in COMMANDS.items() if each.section is section]
+            )
             formatter.dedent()
-        described_commands = {name for names in HELP_SECTIONS.values() for name in names}
         formatter.write_paragraph()
-        others = ", ".join(name for name in COMMANDS if name not in described_commands)
+        others = ", ".join(name for name, each in COMMANDS.items() if each.section is None)
         also = f"Also: {others}. Synonyms: {', '.join(ALIASES)}."
         # click would end a line at the hyphen within a command name.
         formatter.write(f"{textwrap.fill(also, formatter.width, break_on_hyphens=False)}\n")
@@ -250,14 +542,15 @@ def _print_version(context: click.Context, _parameter: click.Parameter, wanted: 
     if not wanted:
         return
     # This module is slow, and only --version needs it.
-    metadata = importlib.import_module("importlib.metadata")
+    from importlib import metadata
+
     click.echo(f"quaestor {metadata.version('quaestor-actors')}")
     context.exit()
 
 
 @click.group(
     cls=LazyGroup,
-    context_settings={"help_option_names": ["-h", "--help"]},
+    context_settings={"help_option_names": ["-h", "--help"], "obj": DISPATCHER},
     options_metavar="",
     subcommand_metavar="COMMAND [OPTIONS] [ARGUMENTS]",
 )
@@ -274,22 +567,6 @@ def quaestor() -> None:
     """Keep gRPC services running, healthy and balanced."""
 
 
-def run_command(arguments: Sequence[str]) -> NoReturn:
-    """Run one command with UTF-8 and all three standard streams, and exit with its code."""
-    if sys.getfilesystemencoding() != "utf-8" and sys.executable:
-        # The directory of a cluster with an umlaut in its name would depend on the locale of each shell.
-        os.execv(sys.executable, (sys.executable, "-X", "utf8", *sys.orig_argv[1:]))  # noqa: S606 - this command itself
-    if None in {sys.stdin, sys.stdout, sys.stderr}:
-        # Usually all three are open.
-        from quaestor_actors.adapters.machine.standard_streams import open_missing_streams
-
-        open_missing_streams()
-    try:
-        _run_and_exit(quaestor.main, arguments)
-    finally:
-        _flush_output()
-
-
 def _flush_output() -> None:
     """Flush the output, or discard it if the reader has gone: Python would report that at its end."""
     for descriptor, stream in ((1, sys.stdout), (2, sys.stderr)):
@@ -299,18 +576,19 @@ def _flush_output() -> None:
             os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
 
 
-def _invoke_command(command: Callable[..., Any], arguments: Sequence[str]) -> Any:
+def _invoke_command(arguments: Sequence[str]) -> int | None:
     """Run one command. If an unexpected error comes from a system call that this machine refuses, say that instead."""
     try:
-        return command(list(arguments), prog_name="quaestor", standalone_mode=False)
+        exit_code: int | None = quaestor.main(list(arguments), prog_name="quaestor", standalone_mode=False)
     except OSError:
         from quaestor_actors.adapters.machine.kernel import require_system_calls
 
         require_system_calls()
         raise
+    return exit_code
 
 
-def _run_and_exit(command: Callable[..., Any], arguments: Sequence[str]) -> NoReturn:
+def _run_and_exit(arguments: Sequence[str]) -> NoReturn:
     """Run one command, and exit with its code; an error of ours becomes one message."""
     if not sys.platform.startswith("linux") or sys.version_info < MIN_PYTHON_VERSION:
         here = f"{sys.platform}, Python {sys.version_info[0]}.{sys.version_info[1]}"
@@ -320,7 +598,7 @@ def _run_and_exit(command: Callable[..., Any], arguments: Sequence[str]) -> NoRe
         # A character that the terminal cannot show is escaped, as on standard error.
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        sys.exit(_invoke_command(command, arguments) or ExitCode.OK)
+        sys.exit(_invoke_command(arguments) or ExitCode.OK)
     except QuaestorError as error:
         click.echo(f"quaestor: {error}" if "\n" not in str(error) else str(error), err=True)
         sys.exit(choose_exit_code(error))

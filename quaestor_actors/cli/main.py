@@ -35,9 +35,9 @@ def _run_command(arguments: list[str]) -> None:
         sys.exit(_INTERRUPTED_EXIT_CODE)
     if code is not None:
         sys.exit(code)
-    from quaestor_actors.cli import dispatch
+    from quaestor_actors.cli.dispatch import DISPATCHER
 
-    dispatch.run_command(arguments)
+    DISPATCHER.run_command(arguments)
 
 
 if __name__ == "__main__":

@@ -75,7 +75,7 @@ def _launch_and_report_errors(
     # SIGHUP asks for the files to be read again. It stays blocked until the launcher handles signals.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, () if detach else {signal.SIGHUP})
     try:
-        return _run_launcher(read, directory, console, log_format, detach=detach)
+        return _read_and_launch(read, directory, console, log_format, detach=detach)
     except QuaestorError as error:
         if log_format is LogFormat.CONSOLE:
             raise
@@ -85,7 +85,7 @@ def _launch_and_report_errors(
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
-def _run_launcher(
+def _read_and_launch(
     read: Callable[..., ConfigurationReading],
     directory: Path | None,
     console: Console,
@@ -100,9 +100,9 @@ def _run_launcher(
     reader = ConfigurationReader(partial(read, is_tolerant=True), directory)
     # These imports take about as long as the reading, which uses another core.
     from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
-    from quaestor_actors.cli.launcher import run_cluster
-    from quaestor_actors.cli.start_configuration import LaunchCommand
+    from quaestor_actors.cli.launcher import run_launcher
     from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+    from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand
 
     running_code.keep_package_copy()
     gc.enable()
@@ -160,13 +160,15 @@ def _run_launcher(
         refusal=start.refusal,
     )
     spec = replace(reading.spec, origin=reading.configuration)
+    runner = click.get_current_context().obj
+    run = partial(run_launcher, spec, load_runner=lambda: runner, source=source)
     if not detach:
-        return run_cluster(spec, console=console, source=source)
+        return run(console=console)
     from quaestor_actors.cli.commands.detach import get_launcher_log_path, open_log_stream, run_in_background
 
     # The readers' remarks go to the log, too.
     console = create_console(log_format, open_log_stream(get_launcher_log_path(spec.name)))
-    return run_in_background(spec, lambda ready: run_cluster(spec, console=console, source=source, ready=ready))
+    return run_in_background(spec, lambda ready: run(console=console, ready=ready))
 
 
 def _describe_sample_use(reading: ConfigurationReading, directory: Path | None) -> str:

@@ -6,7 +6,7 @@ import contextlib
 import signal
 from pathlib import Path
 
-from thespian.actors import ActorSystem
+from thespian.actors import ActorAddress, ActorSystem
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
@@ -29,6 +29,7 @@ class ActorTree:
         self._system = system
         self._admin_process = admin_process
         self._root_process: WatchedProcess | None = None
+        self._root_address: ActorAddress | None = None
         self.connection = ActorSystemConnection(system)
 
     @property

@@ -24,6 +24,7 @@ from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
 from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError
 
 LAUNCHED = "launched"
@@ -67,7 +68,7 @@ def _describe_actions(planned: PlannedChange) -> tuple[str, ...]:
     return tuple(map(str, plan.summarize_actions(planned.plan.actions)))
 
 
-class ConfigurationTracker:
+class ConfigurationTracker(EventSource):
     """Tracks a cluster's configurations in its history, with the specifications that the launcher needs."""
 
     def __init__(
@@ -537,7 +538,7 @@ class ConfigurationTracker:
             case _:
                 self.difference_reason = ""
 
-    def retry_pending_writes(self) -> None:
+    def tick(self) -> None:
         """Try again to write what the history has only in memory, and the secrets that were removed."""
         # The launcher reports a runtime directory that cannot be written.
         with suppress(OSError, OperationError):

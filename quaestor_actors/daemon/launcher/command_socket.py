@@ -14,6 +14,7 @@ import struct
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.util import system_calls
 
 LISTEN_BACKLOG = 64
@@ -25,7 +26,7 @@ ServeCommands = Callable[[socket.socket, socket.socket], None]
 """A function that serves a first connection and then those of a listening socket; it returns when idle."""
 
 
-class CommandSocket:
+class CommandSocket(EventSource):
     """The control socket on which a launcher accepts commands, in its cluster's runtime directory."""
 
     def __init__(self, path: Path | None = None, serve: ServeCommands | None = None) -> None:
@@ -71,6 +72,10 @@ class CommandSocket:
             listener.close()
             return
         self._listener, self._file_id = listener, _read_file_id(self._path)
+
+    def tick(self) -> None:
+        """Open the socket again if it is missing."""
+        self.ensure_listening()
 
     def handle_readable(self, ready: Iterable[int]) -> None:
         """Fork a process for a command that has come, or record that this process has ended."""

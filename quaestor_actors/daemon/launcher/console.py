@@ -19,7 +19,9 @@ from typing import TextIO
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
+    HostPresence,
     MemberState,
+    StoreConnectionState,
 )
 
 LOG_FORMAT_VARIABLE = "QUAESTOR_LOG_FORMAT"
@@ -29,7 +31,11 @@ SUBJECT_WIDTH = 12
 STATE_WIDTH = 12
 
 _ERROR_STATES = frozenset({MemberState.FAILED, AgentPhase.GAVE_UP, ActorState.CRASHED})
-_WARNING_STATES = frozenset({"backing_off", "degraded", "fallback", "lost", "rejected", "withheld"})
+_WARNING_STATES = frozenset(
+    {MemberState.BACKING_OFF, MemberState.DEGRADED, StoreConnectionState.FALLBACK, HostPresence.LOST}
+    | {"rejected", "withheld"}
+)
+"""The states that are logged as warnings. The last two are of locations, and come from the balancer as text."""
 
 
 class LogFormat(StrEnum):

@@ -37,6 +37,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import AgentPhase, ConfigurationOutcome
 from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.requested_changes import RequestedChanges
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.errors import OperationError
@@ -62,7 +63,7 @@ class DeployCallbacks:
     record_refusal: Callable[[str], None]
     """The function that gets the reason why the files cannot be used; empty: they can."""
     on_reload_begun: Callable[[], None]
-    """The function that is called when a read begins. The root's `Reloaded`, or `on_unchanged`, ends the reload."""
+    """The function that is called when a read begins. `SpecReloaded`, or `on_unchanged`, ends the reload."""
     on_unchanged: Callable[[], None]
 
 
@@ -72,7 +73,7 @@ def _build_rollback_request(entry: HistoryEntry, by: str) -> ChangeRequest:
     )
 
 
-class DeployManager:
+class DeployManager(EventSource):
     """Holds the specification of a running cluster, and handles every way in which it changes."""
 
     def __init__(
@@ -108,6 +109,24 @@ class DeployManager:
     def fds(self) -> tuple[int, ...]:
         """The descriptors that are readable as soon as `apply_finished_reads` has something to do."""
         return (*self.files.fds, *self._requested_changes.fds)
+
+    @property
+    def wake_at(self) -> float | None:
+        """The monotonic time of the next check of the files, or of the deadline of their read."""
+        return self.files.wake_at
+
+    def handle_readable(self, _ready: Collection[int]) -> None:
+        """Use the configurations that have been read."""
+        self.apply_finished_reads()
+
+    def tick(self) -> None:
+        """Give up reads that take too long, and begin to read the files if they have changed."""
+        self.apply_finished_reads()
+        self._check_files()
+
+    def close(self) -> None:
+        """Cancel all reads."""
+        self.stop()
 
     def choose_start_spec(self, running_agents: Collection[str]) -> None:
         """Choose the specification to start with; `running_agents` are the agents of members that run already."""
@@ -168,7 +187,7 @@ class DeployManager:
 
     # Reading configurations
 
-    def check_files(self) -> None:
+    def _check_files(self) -> None:
         """Begin to read the files if they have changed."""
         if self.files.has_changed():
             self.begin_read(

@@ -17,11 +17,12 @@ from quaestor_actors.adapters.records.store_access import derive_socket_address,
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError, SpawnError
 from quaestor_actors.util.secret_file import UNCHECKED_RULES, describe_failure, load_secret
 
 
-class EtcdAccessServer:
+class EtcdAccessServer(EventSource):
     """The launcher's socket that hands out etcd credentials. It is open only while root runs an agent with `user`."""
 
     def __init__(self, directory: Path, environ: Mapping[str, str], print_line: Callable[[str], None]) -> None:
@@ -74,6 +75,10 @@ class EtcdAccessServer:
                 listener.setblocking(False)  # noqa: FBT003 - positional only
                 self._listener = listener
             self._has_bind_failed = self._listener is None
+
+    def tick(self) -> None:
+        """Open the socket again if it is missing."""
+        self.ensure_listening()
 
     def handle_readable(self, ready: Iterable[int]) -> None:
         """Answer one process, if one asks."""

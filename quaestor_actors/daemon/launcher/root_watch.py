@@ -1,18 +1,23 @@
-"""Detects whether the root actor or the administrator hangs: the launcher pings them.
+"""Detects whether the root actor or the administrator has ended, or hangs: the launcher pings them.
 
-`core.tree.root_liveness` decides about both.
+`core.tree.root_liveness` decides whether one hangs.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 
+from quaestor_actors.actors.messages.launcher import Ping
+from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.adapters.members.processes import read_activity
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree import root_liveness
 from quaestor_actors.core.tree.hang_detection import MIN_AWAKE_SHARE
+from quaestor_actors.core.tree.readiness import TreeLost
 from quaestor_actors.daemon.launcher.actor_tree import ActorTree
+from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.transport.actor_system import ReadyFds
 
 
 class RootLivenessWatch:
@@ -86,7 +91,31 @@ class AdminLivenessWatch(RootLivenessWatch):
         return super().check_for_failure()
 
 
-def find_first_failure(watches: Mapping[str, RootLivenessWatch]) -> tuple[str, str] | None:
-    """Return which of these processes makes a new tree necessary, and why; None if all are healthy."""
-    failures = ((name, watch.check_for_failure()) for name, watch in watches.items())
-    return next(((name, failure) for name, failure in failures if failure is not None), None)
+class TreeWatch:
+    """Waits for the events of one tree, and detects that it must be replaced."""
+
+    def __init__(self, tree: ActorTree, *, agents: int) -> None:
+        """Watch a tree whose root has just been created, and supervises this number of agents."""
+        self._tree = tree
+        self._root = RootLivenessWatch(
+            tree.root_process, agents=agents, send_ping=lambda: tree.send_without_waiting(Ping())
+        )
+        self._admin = AdminLivenessWatch(tree)
+
+    def wait_for_event(self, sources: Sequence[EventSource], *, signal_fd: int) -> object:
+        """Sleep until the next event; return `TreeLost`, `ReadyFds`, a message of the root, or None for a due timer."""
+        for name, watch in (("root actor", self._root), ("actor system", self._admin)):
+            if (failure := watch.check_for_failure()) is not None:
+                return TreeLost(what=name, how=failure)
+        fds = (signal_fd, *self._tree.fds, *(fd for source in sources for fd in source.fds))
+        wake_at = min([self._root.wake_at, *(at for source in sources if (at := source.wake_at) is not None)])
+        event = self._tree.connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
+        match event:
+            case ReadyFds(fds=ready):
+                if (process := self._tree.find_ended_process(ready)) is not None:
+                    return TreeLost(what=process)
+            case ActorCrashed(reason=reason):
+                self._root.record_crash(reason)
+            case _ if event is not None:
+                self._root.record_message()
+        return event

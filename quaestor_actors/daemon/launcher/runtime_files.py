@@ -24,6 +24,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
     SystemRecord,
     serialize_system_record,
 )
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
@@ -35,7 +36,7 @@ RETRY_S = 1.0
 DISK_CHECK_INTERVAL_S = 3.0
 
 
-class RuntimeFiles:
+class RuntimeFiles(EventSource):
     """The directories and files of one cluster. If they cannot be written, the launcher keeps its tree running."""
 
     def __init__(
@@ -45,7 +46,7 @@ class RuntimeFiles:
         *,
         directories: Iterable[Path] = (),
         logs: Path | None = None,
-        lock: LauncherLock,
+        lock: LauncherLock | None = None,
     ) -> None:
         """Store the paths; nothing is written yet.
 
@@ -55,7 +56,7 @@ class RuntimeFiles:
                 again.
             directories: all directories that must exist, each after its parent.
             logs: the directory of the cluster's logs. The cluster also runs without it.
-            lock: the launcher's lock.
+            lock: the launcher's lock; None: `acquire_lock` takes it later.
         """
         self._directory = directory
         self._print_line = print_line
@@ -71,12 +72,31 @@ class RuntimeFiles:
         self._next_disk_check_at = 0.0
         self._disk_errors: list[str] = []
         self.retry_at: float | None = None
-        """When the launcher tries again to write the files, in monotonic seconds; None: all are written."""
+        """The monotonic time of the next attempt to write the files; None: all are written."""
 
     @property
     def wake_at(self) -> float:
-        """When `restore_if_due` is due, in monotonic seconds."""
+        """The monotonic time of the next check."""
         return self._next_check_at if self.retry_at is None else self.retry_at
+
+    def acquire_lock(self, cluster: str) -> None:
+        """Take the launcher's lock, and renew it from now on if it is lost.
+
+        Raises:
+            ConflictError: another launcher runs the cluster.
+            OperationError: the lock's file cannot be written.
+        """
+        self._lock = LauncherLock(self._directory, cluster)
+        self._next_check_at = time.monotonic() + CHECK_INTERVAL_S
+
+    def tick(self) -> None:
+        """Restore missing files."""
+        self.restore_if_due()
+
+    def close(self) -> None:
+        """Release the lock."""
+        if self._lock is not None:
+            self._lock.release()
 
     def publish(self, record: SystemRecord) -> None:
         """Write how commands reach the tree, or arrange to try again."""
@@ -158,9 +178,12 @@ class RuntimeFiles:
 
     def _list_missing_paths(self) -> list[Path]:
         directories = [directory for directory in self._directories if not directory.is_dir()]
-        if directories or self._lock.is_lost():
+        if directories or self._is_lock_lost():
             return directories[:1] or [self._directory / LOCK_FILE_NAME]
         return [self._directory / name for name in self._contents_by_name if not self._is_intact(name)]
+
+    def _is_lock_lost(self) -> bool:
+        return self._lock is not None and self._lock.is_lost()
 
     def _is_intact(self, name: str) -> bool:
         path = self._directory / name
@@ -194,7 +217,7 @@ class RuntimeFiles:
     def _write_missing(self) -> None:
         for directory in self._directories:
             runtime_directory.make_private_directory(directory)
-        if self._lock.is_lost():
+        if self._lock is not None and self._lock.is_lost():
             self._lock.renew()
         # The pid comes last: a command that finds it finds the other files, too.
         for name in sorted(self._contents_by_name, key=ADMIN_PID_NAME.__eq__):
@@ -203,7 +226,7 @@ class RuntimeFiles:
 
     def _check_owner(self) -> None:
         """Raise a ConflictError if another launcher has taken the directory, and runs the cluster."""
-        if not self._lock.is_lost():
+        if not self._is_lock_lost():
             return
         is_alive = runtime_directory.find_running_admin(self._directory) is not None
         if is_alive and _read_content(self._directory / ADMIN_PID_NAME) != self._contents_by_name.get(ADMIN_PID_NAME):

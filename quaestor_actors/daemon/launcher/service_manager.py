@@ -12,10 +12,11 @@ from quaestor_actors.adapters.machine.systemd import SystemdNotifier
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import readiness
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.root.child_plans import BALANCER
 
 
-class ServiceManager:
+class ServiceManager(EventSource):
     """The launcher's connection to systemd. Without systemd it sends nothing."""
 
     def __init__(
@@ -46,6 +47,10 @@ class ServiceManager:
     def wake_at(self) -> float | None:
         """The monotonic time at which the next timer event is due; None: no event is due."""
         return readiness.find_next_deadline(self._state) if self._is_enabled else None
+
+    def tick(self) -> None:
+        """Send the messages that are due."""
+        self.handle_event(readiness.TimePassed())
 
     def handle_event(self, event: readiness.Event) -> None:
         """Handle an event, and send the messages that follow from it."""

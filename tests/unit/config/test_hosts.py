@@ -173,15 +173,15 @@ def test__cluster__has_the_option_host_and_remembers_the_cookie(
 ) -> None:
     specs = []
 
-    def run(spec: ClusterSpec, *, console: Console, source: ConfigurationSource) -> int:
-        del console
+    def run(spec: ClusterSpec, *, console: Console, source: ConfigurationSource, load_runner: object) -> int:
+        del console, load_runner
         specs.append(spec)
         # The real function removes the cookie, too.
         del os.environ[COOKIE_VARIABLE]
         specs.append(source.begin_reading(None).wait_for_result())
         return 0
 
-    monkeypatch.setattr(launcher, "run_cluster", run)
+    monkeypatch.setattr(launcher, "run_launcher", run)
     monkeypatch.setenv(COOKIE_VARIABLE, "0" * 64)
     load(tmp_path, config=TWO_HERE, host="a1")
     assert quaestor("cluster", "-c", str(tmp_path), "--host", "a2").code == 0

@@ -74,7 +74,7 @@ def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_remov
     shutil.rmtree(runtime)
     assert kept_secrets.read_secret_values(runtime) == {"tulip"}
     runtime.mkdir()
-    changes.retry_pending_writes()
+    changes.tick()
     assert kept_secrets.read_secret_values(runtime.rename(tmp_path / "read-anew")) == {"tulip"}
 
 

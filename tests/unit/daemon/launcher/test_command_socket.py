@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 import sys
@@ -12,17 +13,21 @@ from pathlib import Path
 import psutil
 import pytest
 from support.other_user import connect_as_other, listen_as_other, needs_root
+from testbed.waiting import wait_until
+from unit.daemon.launcher.small_launcher import launched
 
 from quaestor_actors.cli import handover
+from quaestor_actors.core.spec import ClusterSpec
 
 LAUNCHER = """
 import select, sys
 from functools import partial
 from pathlib import Path
 from quaestor_actors.cli.command_server import LoadedCode, serve
+from quaestor_actors.cli.dispatch import DISPATCHER
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 
-commands = CommandSocket(Path(sys.argv[1]), partial(serve, code=LoadedCode(), cluster="demo"))
+commands = CommandSocket(Path(sys.argv[1]), partial(serve, code=LoadedCode(), runner=DISPATCHER, cluster="demo"))
 commands.ensure_listening()
 print("listens", flush=True)
 while 0 not in (ready := select.select([0, *commands.fds], [], [])[0]):
@@ -81,3 +86,13 @@ def test__launcher_of_another_user__gets_no_command(path: Path) -> None:
         server.settimeout(0)
         with server.accept()[0] as tried:
             assert tried.recv(1) == b""
+
+
+def test__launcher_started_from_python__accepts_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(tmp_path / "run"))
+    # A launcher refuses a command whose PYTHONPATH differs from its own.
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(sys.path))
+    with launched(tmp_path, ClusterSpec(name="small")):
+        connection = wait_until(handover._connect_to_launcher, what="the launcher to listen")
+        with socket.socket(fileno=connection.detach()) as client:
+            assert is_accepted(client)

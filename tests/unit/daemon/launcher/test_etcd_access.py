@@ -32,11 +32,11 @@ import json, os, sys
 from quaestor_actors.core.peers.join_request import JoinRequest, UnusableMessageError
 from quaestor_actors.peers import stores
 os.setuid({NOBODY})
-for mark in sys.stdin:
-    request = JoinRequest(group="shop", mark=mark.strip())
+for tag in sys.stdin:
+    request = JoinRequest(group="shop", environment_tag=tag.strip())
     try:
         stores.fetch_cluster(request)
-        store = stores.choose(request)
+        store = stores.choose_store(request)
         files = store.spec.password_file, store.spec.tls.client_private_key_file, store.cookie_file
         print(json.dumps([open(each).read() for each in files]), flush=True)
     except UnusableMessageError as error:

@@ -17,15 +17,14 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
-from quaestor_actors.cli import start_configuration
-from quaestor_actors.cli.start_configuration import LaunchCommand, StartConfiguration
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import configuration_source
+from quaestor_actors.daemon.launcher import configuration_source, start_configuration
 from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand, StartConfiguration
 from quaestor_actors.errors import ConfigError, OperationError
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster, read_like_launcher
 from quaestor_actors.util import mounts

@@ -16,13 +16,12 @@ import pytest
 from quaestor_actors.actors.messages.launcher import StartRoot
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli import start_configuration
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import configuration_source, scale_file
+from quaestor_actors.daemon.launcher import configuration_source, scale_file, start_configuration
+from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.loop import LauncherCallbacks, LauncherLoop
-from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
+from quaestor_actors.daemon.launcher.loop import LauncherLoop
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster
 from quaestor_actors.testing.processes import FakeProcesses
@@ -58,7 +57,7 @@ class SimpleLauncher:
         self.is_running = False
         self._files = directory / "conf"
         self._ports = ports
-        self._tree: Any = SimpleNamespace(send=send)
+        self._run: Any = SimpleNamespace(tree=SimpleNamespace(send=send))
         self._report = LauncherCallbacks(
             on_change=lambda _: None, print_line=say, on_reload=lambda _spec, _plan: None, on_waiting=lambda _: None
         )
@@ -98,27 +97,24 @@ class SimpleLauncher:
             writers=self._writers,
             refusal=start.refusal,
         )
-        self._guardian = guardian = LauncherLoop(
+        self._loop = loop = LauncherLoop(
             _spec_of(start.reading), environ=self._environ, callbacks=self._report, source=source
         )
-        for directory in (*guardian._directories, guardian._log_directory):
-            runtime_directory.make_private_directory(directory)
-        lock: Any = SimpleNamespace(is_lost=lambda: False)
-        guardian._runtime_files = RuntimeFiles(guardian._directory, self._report.print_line, lock=lock)
-        guardian._tree, self._deploys = self._tree, guardian._deploys
+        loop._host.directories.create()
+        loop._trees._current_run, self._deploys = self._run, loop._deploys
         self._deploys._ports = self._ports
         self._deploys.choose_start_spec(running_agents)
-        self._deploys.edit_specs(scale_file.load_scaling(guardian._directory))
+        self._deploys.edit_specs(scale_file.load_scaling(loop._host.directories.runtime))
         self.is_running = True
 
     def start_root(self) -> StartRoot:
         """Return the first message to the next root."""
-        self._guardian._incarnation += 1
+        self._loop._trees._incarnation += 1
         self._deploys.reset_for_new_root()
-        return self._guardian._build_start_message()
+        return self._loop._trees.build_start_message(self._deploys)
 
     def handle(self, message: object) -> None:
-        self._guardian._handle_message(message)
+        self._loop._handle_message(message)
 
     @property
     def wake_at(self) -> float | None:
@@ -126,11 +122,10 @@ class SimpleLauncher:
         return 0.0 if self._deploys.fds else self._deploys.files.wake_at
 
     def tick(self) -> None:
-        self._deploys.apply_finished_reads()
-        self._deploys.check_files()
+        self._deploys.tick()
 
-    def _begin_reading(self, former: Configuration | None) -> Any:
-        reader = Reader(partial(self._read, former=former), self._files)
+    def _begin_reading(self, previous: Configuration | None) -> Any:
+        reader = Reader(partial(self._read, previous=previous), self._files)
         return SimpleNamespace(
             fileno=lambda: self._readable,
             wait_for_result=lambda: _spec_of(reader.wait_for_result()),
@@ -138,13 +133,13 @@ class SimpleLauncher:
         )
 
     def _read(
-        self, directory: Path, *, former: Configuration | None = None, is_tolerant: bool = False
+        self, directory: Path, *, previous: Configuration | None = None, is_tolerant: bool = False
     ) -> ConfigurationReading:
         """Read files of the same content only once: that would take a third of the test's time."""
-        files = former.files if former else {str(path): path.read_bytes() for path in directory.iterdir()}
+        files = previous.files if previous else {str(path): path.read_bytes() for path in directory.iterdir()}
         if (key := frozenset(files.items())) not in self._readings:
             self._readings[key] = read_cluster(
-                directory, environ=self._environ, previous=former, is_tolerant=is_tolerant
+                directory, environ=self._environ, previous=previous, is_tolerant=is_tolerant
             )
         return self._readings[key]
 

@@ -13,10 +13,10 @@ import pytest
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import ActorView, AgentView, LocationView, MemberView, RegistryView
-from quaestor_actors.cli.launcher import Narrator
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.console import ConsoleLine, LogFormat, create_console
+from quaestor_actors.daemon.launcher.narrator import Narrator
 
 SPEC = ClusterSpec(name="demo", agents=(AgentSpec(agent_type="Worker", executable="/bin/worker"),))
 MEMBER = MemberView(

@@ -11,9 +11,9 @@ from support.listings import member
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import AgentView, MemberView, RegistryView
-from quaestor_actors.cli.launcher import Narrator
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.console import TextConsole
+from quaestor_actors.daemon.launcher.narrator import Narrator
 
 FOLLOWING = RegistryView(
     store="etcd at 10.0.0.7:2379", state="following", since=0.0, reason="", locations=4, registered=2

@@ -1,0 +1,51 @@
+"""The directories of one launcher."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from quaestor_actors.adapters.machine import disk_errors
+from quaestor_actors.adapters.records import kept_secrets, runtime_directory
+from quaestor_actors.errors import ConflictError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
+
+
+class LauncherDirectories:
+    """The places to which the launcher of one cluster writes, as its environment names them."""
+
+    def __init__(self, environ: Mapping[str, str], cluster: str) -> None:
+        """Find the places; nothing is created yet."""
+        base = runtime_directory.find_base_directory(environ)
+        self.runtime = base / cluster
+        self.agents = self.runtime / "agents"
+        """The directory of the supervisors' state files, which the environment tags of members name."""
+        self.required = (base, self.runtime, self.agents)
+        """The directories without which the cluster cannot start, each after its parent."""
+        self.logs = runtime_directory.find_default_log_directory(environ, cluster)
+        self.system_log = self.logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
+        self.persistent: Path | None = kept_secrets.find_persistent_directory(environ, self.logs)
+        """The directory that keeps secrets over a boot; None: there is none."""
+        self._cluster = cluster
+        self._other_runtimes = [each / cluster for each in runtime_directory.list_other_base_directories(environ)]
+        """The runtime directories that this cluster has in other environments of the same user."""
+
+    def create(self) -> None:
+        """Create the directories. The cluster also starts if the disk of its logs does not answer.
+
+        Raises:
+            ConflictError: another launcher runs this cluster in another runtime directory.
+        """
+        for directory in self._other_runtimes:
+            if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
+                raise ConflictError(
+                    f"the cluster {self._cluster!r} is running already (launcher pid {launcher}, {directory}): stop "
+                    "it with `quaestor down`, or give the new one another clusterConfig.name or QUAESTOR_RUNTIME_DIR"
+                )
+        for directory in self.required:
+            runtime_directory.make_private_directory(directory)
+        if not disk_errors.is_blocked_by_disk(self.logs):
+            with suppress(UnresponsiveError):
+                bounded.write_with_timeout(self.logs, runtime_directory.make_private_directory, self.logs)

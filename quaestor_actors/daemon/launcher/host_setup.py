@@ -1,0 +1,169 @@
+"""What a launcher sets up on its host: before its first tree, for each specification, and after its last tree."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from quaestor_actors.adapters.machine import systemd
+from quaestor_actors.adapters.machine.parent_process import adopt_orphans
+from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.records import process_locks, refused_configuration, runtime_directory, store_file
+from quaestor_actors.adapters.records.process_locks import ProcessRole
+from quaestor_actors.core.diagnosis.problems import build_kill_command, describe_leftover_members
+from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.daemon.launcher import scale_file, stop_file
+from quaestor_actors.daemon.launcher.actor_tree import kill_and_wait
+from quaestor_actors.daemon.launcher.admin_record import AdminRecord
+from quaestor_actors.daemon.launcher.deploys import DeployManager
+from quaestor_actors.daemon.launcher.directories import LauncherDirectories
+from quaestor_actors.daemon.launcher.etcd_access import EtcdAccessServer
+from quaestor_actors.daemon.launcher.etcd_certificates import write_etcd_certificates
+from quaestor_actors.daemon.launcher.leftover_members import (
+    end_members_after_tree,
+    find_live_members,
+    find_unconfigured_members,
+)
+from quaestor_actors.daemon.launcher.listening_ports import check_ports
+from quaestor_actors.daemon.launcher.member_limits import MemberLimits
+from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.transport import settings
+from quaestor_actors.transport.cookie import is_torn
+from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME, build_host_endpoint
+
+LEFTOVER_DEADLINE_S = 10.0
+"""The time in which the balancer of a killed launcher releases its port, also on a very busy machine."""
+
+
+class HostSetup:
+    """The directories, state files, cookie and limits that the trees of one cluster need on this host."""
+
+    def __init__(self, spec: ClusterSpec, environ: Mapping[str, str], print_line: Callable[[str], None]) -> None:
+        """Take the cluster, the launcher's environment, and a function that gets lines for the user."""
+        self.endpoint = build_host_endpoint(spec)
+        self.directories = directories = LauncherDirectories(environ, spec.name)
+        self.files = RuntimeFiles(
+            directories.runtime, print_line, directories=directories.required, logs=directories.logs
+        )
+        self.member_environ = dict(environ)
+        """The environment that the members inherit."""
+        self.etcd_access = EtcdAccessServer(directories.runtime, self.member_environ, print_line)
+        self.admin_record = AdminRecord(directories.runtime)
+        self._limits = MemberLimits(directories.agents, print_line)
+        self._print_line = print_line
+
+    def hide_service_manager(self) -> None:
+        """Keep members and actors from notifying the launcher's service manager."""
+        for name in systemd.NOTIFY_VARIABLES:
+            self.member_environ.pop(name, None)
+            # Actors inherit this process's own environment, and run commands that check members.
+            os.environ.pop(name, None)
+
+    def lock_cluster(self, cluster: str) -> None:
+        """Create the directories, and take the cluster's lock; `files.close` releases it.
+
+        Raises:
+            ConflictError: another launcher runs this cluster.
+        """
+        self.directories.create()
+        self.files.acquire_lock(cluster)
+
+    def prepare_launch(self, deploys: DeployManager) -> None:
+        """Choose the specification to start with, and take over from a launcher that was killed.
+
+        Raises:
+            ConflictError: a port of the cluster is taken.
+            OperationError: the cookie or a port cannot be used.
+        """
+        members = find_live_members(self.directories.agents).values()
+        deploys.choose_start_spec({MemberName.parse(name).agent for name in members})
+        try:
+            self._configure_transport(deploys.running_spec)
+            self._take_over(deploys.running_spec, deploys.removed_agents)
+        except (ConflictError, OperationError):
+            deploys.changes.withdraw_launch()
+            raise
+        deploys.edit_specs(scale_file.load_scaling(self.directories.runtime))
+        self.record_refusal(deploys.files.refusal)
+
+    def _configure_transport(self, spec: ClusterSpec) -> None:
+        makes_cookie = self.endpoint.creates_cookie
+        cookie = self.endpoint.obtain_cookie(self.directories.runtime)
+        self.member_environ.pop(COOKIE_VARIABLE, None)
+        self.etcd_access.cookie = cookie
+        if makes_cookie:
+            self.files.add(COOKIE_FILE_NAME, cookie, is_damaged=is_torn)
+        if self.endpoint.peers:
+            self.files.add(runtime_directory.COOKIE_COPY_NAME, cookie)
+        settings.configure(
+            cookie=cookie,
+            title=f"quaestor: {spec.name}",
+            log_path=self.directories.system_log,
+            pid_path=self.directories.runtime / runtime_directory.ADMIN_PID_NAME,
+            # The supervisors of members must survive a killed launcher. Without members, nothing may be left of it.
+            outlives_launcher=any(not agent.is_builtin_balancer for agent in spec.agents) or bool(spec.actors),
+            sign_in=self.admin_record.register_as_admin,
+            interface=self.endpoint.interface,
+        )
+
+    def _take_over(self, spec: ClusterSpec, removed_agents: tuple[AgentSpec, ...]) -> None:
+        """Become the subreaper, deal with what an earlier launcher has left, and check that the ports are free."""
+        adopt_orphans()
+        timeout_s = LEFTOVER_DEADLINE_S if self._kill_leftover_system() else 0.0
+        configured = {each.agent_type for each in (*spec.agents, *removed_agents)}
+        for name, pid in find_unconfigured_members(configured, self.directories.agents).items():
+            to_end = build_kill_command([pid])
+            self._print_line(f"{name} keeps running, but its agent is no longer configured; to stop it: {to_end}")
+        check_ports(spec, self.endpoint, timeout_s)
+
+    def _kill_leftover_system(self) -> bool:
+        """End the actor system that a killed launcher left behind; return whether there was one."""
+        runtime = self.directories.runtime
+        process = runtime_directory.find_running_admin(runtime)
+        leftover = None if process is None else processes.watch(process)
+        if leftover is None and (holder := process_locks.find_lock_holder(ProcessRole.ACTOR_SYSTEM, runtime)):
+            # The directory was removed after the launcher had been killed.
+            leftover = processes.watch(holder)
+        if leftover is None:
+            return False
+        self._print_line(
+            f"adopting the members of a launcher that was killed (actor system pid {leftover.process.pid})"
+        )
+        kill_and_wait(leftover)
+        return True
+
+    def prepare_spec(self, deploys: DeployManager) -> None:
+        """Prepare for the running specification, and write the state files that commands and the next launcher need."""
+        spec = deploys.running_spec
+        self._limits.prepare(spec)
+        if error := write_etcd_certificates(spec, self.directories.runtime):
+            self._print_line(error)
+        scale_file.save_scaling(deploys.spec, deploys.changes.change, self.files)
+        self.files.add(store_file.STORES_FILE_NAME, store_file.serialize_stores(spec, self.member_environ))
+        agents = (*deploys.removed_agents, *spec.agents)
+        self.etcd_access.configure(spec, agents)
+        self.files.add(
+            stop_file.FILE_NAME, stop_file.serialize_stop_records(agents, shutdown_deadline_s=spec.shutdown_deadline_s)
+        )
+
+    def record_refusal(self, reason: str) -> None:
+        """Write for commands why the configuration files cannot be used; empty: they can."""
+        self.files.add(refused_configuration.REFUSAL_FILE_NAME, reason.encode(errors="replace"))
+
+    def clean_up(self, deploys: DeployManager) -> bool:
+        """End the members that must end with the cluster and that the tree has left; return whether all have ended."""
+        spec = deploys.running_spec
+        self.files.remove(scale_file.FILE_NAME)
+        self.files.remove(runtime_directory.LOGS_ERROR_NAME)
+        ending = replace(spec, agents=(*spec.agents, *deploys.removed_agents))
+        is_any_left = end_members_after_tree(ending, self.directories.agents, print_line=self._print_line)
+        self._limits.clean_up()
+        survivors = find_live_members(self.directories.agents)
+        if not survivors:
+            self.files.remove(stop_file.FILE_NAME)
+        self._print_line(f"stopped; {describe_leftover_members(survivors, spec.name)}" if survivors else "stopped")
+        return not is_any_left

@@ -1,0 +1,226 @@
+"""The lines that a launcher prints about what happens to its cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import time
+
+from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, LocationView, MemberView, RegistryView
+from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.core.changes.plan import ChangePlan
+from quaestor_actors.core.event import EventKind
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.states import (
+    ActorState,
+    AgentPhase,
+    MemberState,
+    StoreConnectionState,
+)
+from quaestor_actors.daemon.launcher.console import Console, ConsoleLine, TextConsole
+from quaestor_actors.transport.running_clusters import format_command
+
+_CLEAR_LINE = "\r\x1b[K"
+
+
+class Narrator:
+    """Prints a line for each change of a cluster that matters to its operator."""
+
+    def __init__(self, spec: ClusterSpec, console: Console) -> None:
+        """Print the changes of this cluster to this console."""
+        self._console = console
+        self._terminal = console.terminal if isinstance(console, TextConsole) else None
+        self._name = spec.name
+        self._printed_states: dict[str, tuple[str, int]] = {}
+        """The last printed state and incarnation of each member."""
+        self._registry_state = ""
+        self._expected_members = _list_member_names(spec)
+        self._are_all_serving = False
+        self._has_served = False
+        self._agents: dict[str, AgentView] = {}
+        self._members: dict[str, MemberView] = {}
+        self._shows_progress = False
+        """Whether the terminal's last line is a line of progress, which the next output replaces."""
+
+    def say(self, text: str) -> None:
+        """Print a line about the cluster as a whole."""
+        self._print(EventKind.CLUSTER, self._name, "", text)
+
+    def changed(self, change: TreeChanged) -> None:
+        """Print a change, without the parts on which an operator cannot act."""
+        for agent in change.agents:
+            self._agents[agent.agent] = agent
+            self._print_agent(agent)
+        for member in change.members:
+            self._members[member.member] = member
+            self._print_member(member)
+        for name in change.removed_members:
+            self._printed_states.pop(name, None)
+            self._members.pop(name, None)
+        for location in change.locations:
+            self._print_location(location)
+        for actor in change.actors:
+            self._print_actor(actor)
+        for text in change.announcements:
+            self.say(text)
+        if change.registry is not None:
+            self._print_registry(change.registry)
+        for host in change.hosts:
+            self._print_host(host)
+        self._report_when_all_serve()
+
+    def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
+        """Print the actions of a new configuration."""
+        self._expected_members = _list_member_names(spec)
+        if plan.refusal is not None:
+            refused = f"{plan.refusal}; everything continues as before"
+            self._print(EventKind.CONFIGURATION, spec.name, "refused", refused)
+        elif not plan.actions:
+            same = "the new configuration means the same as the old one"
+            self._print(EventKind.CONFIGURATION, spec.name, "", same)
+        for action in plan.actions:
+            self._print(EventKind.CONFIGURATION, spec.name, "", str(action), action=action.verb, subject=action.subject)
+
+    def waiting(self, left_s: float) -> None:
+        """Show on a terminal which members delay the stop of the cluster; elsewhere the lines for changes suffice."""
+        if self._terminal is None:
+            return
+        # Only a stop on a terminal needs these modules, and each actor would carry them.
+        from quaestor_actors.operations.views.text import escape_unprintable, truncate  # noqa: PLC0415
+        from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, name_first_blocker  # noqa: PLC0415
+
+        blockers = find_shutdown_blockers(self._members.values(), self._agents, time.time())
+        if blockers:
+            # A narrow terminal cuts the end.
+            text = f"waiting for {name_first_blocker(blockers)}; Ctrl+C again kills members at once"
+            text += f"; {blockers[0].next_step}" if blockers[0].next_step else ""
+        else:
+            text = f"{left_s:.0f} s left: waiting for the actors to end"
+        # A character in the last column would wrap the line.
+        self._replace_progress(truncate(escape_unprintable(text), shutil.get_terminal_size().columns - 1))
+
+    def _replace_progress(self, text: str) -> None:
+        """Replace the line of progress on the terminal; an empty text removes it."""
+        if self._terminal is None or not (text or self._shows_progress):
+            return
+        self._shows_progress = bool(text)
+        # A closed terminal must not end the launcher.
+        with contextlib.suppress(OSError):
+            self._terminal.write(f"{_CLEAR_LINE}{text}")
+            self._terminal.flush()
+
+    def _print_agent(self, agent: AgentView) -> None:
+        if agent.waits_for:
+            awaited = f"for {', '.join(agent.waits_for)}"
+            self._print(EventKind.AGENT, agent.agent, AgentPhase.WAITING, awaited, agent=agent.agent)
+        elif agent.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
+            self._print(EventKind.AGENT, agent.agent, agent.phase, agent.reason, agent=agent.agent, reason=agent.reason)
+
+    def _print_member(self, member: MemberView) -> None:
+        before, incarnation = last = self._printed_states.get(member.member, (MemberState.PENDING, 0))
+        state = AgentPhase.DONE if member.completed and member.job is None else member.display_state
+        self._printed_states[member.member] = now = (state, member.incarnation)
+        # The incarnation counts, too: a replaced member may serve again before any other state was seen.
+        if now == last or member.state == MemberState.PENDING:
+            return
+        address = None if member.port is None else join_address(member.host, member.port)
+        text = member.reason
+        if state == MemberState.SERVING:
+            # The line for `starting` had the reason, unless the member served at once.
+            why = "" if before == MemberState.STARTING and incarnation == member.incarnation else f"; {member.reason}"
+            text = f"{address or member.host}, pid {member.pid}{why}"
+        self._print(
+            EventKind.MEMBER,
+            member.member,
+            member.display_state,
+            text,
+            member=member.member,
+            agent=member.agent,
+            incarnation=member.incarnation,
+            restarts=member.restarts,
+            pid=member.pid,
+            address=address,
+            reason=member.reason,
+        )
+
+    def _print_location(self, location: LocationView) -> None:
+        self._print(
+            EventKind.LOCATION,
+            "balancer",
+            location.state,
+            f"{location.service} at {location.address}: {location.detail}",
+            service=location.service,
+            address=location.address,
+            reason=location.detail,
+        )
+
+    def _print_actor(self, actor: ActorView) -> None:
+        is_over = actor.state in {ActorState.FAILED, ActorState.DONE}
+        if is_over or (actor.restarts and actor.state == ActorState.RUNNING):
+            self._print(
+                EventKind.ACTOR,
+                actor.name,
+                actor.state,
+                actor.reason if is_over else f"pid {actor.pid}; {actor.reason}",
+                actor=actor.name,
+                incarnation=actor.restarts + 1,
+                restarts=actor.restarts,
+                pid=actor.pid,
+                reason=actor.reason,
+            )
+
+    def _print_registry(self, registry: RegistryView) -> None:
+        # Its numbers change all the time, and every cluster begins with `connecting`.
+        is_worth_printing = registry.state != StoreConnectionState.CONNECTING or registry.reason
+        if registry.store == "memory" or registry.state == self._registry_state or not is_worth_printing:
+            return
+        self._registry_state = registry.state
+        reason = f": {registry.reason}" if registry.reason else ""
+        self._print(
+            EventKind.REGISTRY,
+            "registry",
+            registry.state,
+            f"{registry.store}{reason}",
+            store=registry.store,
+            reason=registry.reason or None,
+        )
+
+    def _print_host(self, host: HostView) -> None:
+        self._print(
+            EventKind.HOST,
+            f"host {host.name}",
+            host.state,
+            host.reason,
+            host=host.name,
+            address=host.address,
+            reason=host.reason,
+        )
+
+    def _report_when_all_serve(self) -> None:
+        states = [self._printed_states.get(name, ("", 0))[0] for name in self._expected_members]
+        serving, done = states.count(MemberState.SERVING), states.count(AgentPhase.DONE)
+        complete = bool(states) and serving + done == len(states)
+        if complete and not self._are_all_serving:
+            base = runtime_directory.find_base_directory(os.environ)
+            end = (
+                "Ctrl+C stops" if self._terminal is not None else f"`{format_command('down', base, self._name)}` stops"
+            )
+            hint = f"; `{format_command('status', base, self._name)}` shows them, {end} them"
+            hint = "" if self._has_served else hint
+            self._has_served = True
+            all_of_them = f"{serving} of {len(states)} members serve, the work of the others is done"
+            self.say(f"{all_of_them if done else f'all {serving} members serve'}{hint}")
+        self._are_all_serving = complete
+
+    def _print(self, kind: EventKind, who: str, state: str, text: str, **facts: object) -> None:
+        self._replace_progress("")
+        facts = {"cluster": self._name, "kind": kind.value, **facts}
+        self._console(ConsoleLine(subject=who, state=state, text=text, facts=facts))
+
+
+def _list_member_names(spec: ClusterSpec) -> list[str]:
+    agents = [agent for agent in spec.agents if not agent.is_builtin_balancer and agent.job is None]
+    return [name for agent in agents for name in agent.members]

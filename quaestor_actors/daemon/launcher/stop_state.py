@@ -1,0 +1,128 @@
+"""The stop of a launcher, which a signal or the root asks for; and the signal that asks for a reload instead."""
+
+from __future__ import annotations
+
+import select
+import signal
+import time
+from collections.abc import Callable
+
+from quaestor_actors.actors.messages.launcher import ClusterEnding
+from quaestor_actors.actors.messages.supervision import StopActor
+from quaestor_actors.adapters.machine.user_name import find_user_name
+from quaestor_actors.core.changes import plan
+from quaestor_actors.core.tree import readiness
+from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
+from quaestor_actors.daemon.launcher.changes import ChangeRequest
+from quaestor_actors.daemon.launcher.deploys import DeployManager
+from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.service_manager import ServiceManager
+from quaestor_actors.daemon.launcher.signals import SignalPipe, Terminal, reap_orphans
+
+STOP_MARGIN_S = 15.0
+"""The tree's time to stop, beyond the members' own deadline and the time that it needs for their number."""
+STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
+
+
+class StopState(EventSource):
+    """The state of a cluster's stop: whether it has begun, when it must be over, and whether the cluster has failed."""
+
+    def __init__(
+        self,
+        deploys: DeployManager,
+        service_manager: ServiceManager,
+        callbacks: LauncherCallbacks,
+        send_to_root: Callable[[object], None],
+    ) -> None:
+        """Begin with a cluster that is not stopping."""
+        self.has_failed = False
+        """Whether the cluster ends because its root has given up."""
+        self._deploys = deploys
+        self._service_manager = service_manager
+        self._callbacks = callbacks
+        self._send_to_root = send_to_root
+        self._deadline: float | None = None
+        """The monotonic time at which the tree is killed; None: the cluster is not stopping."""
+        self._has_received_signal = False
+        """Whether a signal has asked for the stop, so that the next one kills the members at once."""
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the cluster is stopping."""
+        return self._deadline is not None
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the time to stop is over."""
+        return self._deadline is not None and time.monotonic() >= self._deadline
+
+    @property
+    def wake_at(self) -> float | None:
+        """The deadline of the stop."""
+        return self._deadline
+
+    def tick(self) -> None:
+        """Report the time that is left to stop."""
+        if self._deadline is not None:
+            self._callbacks.on_waiting(self._deadline - time.monotonic())
+
+    def handle_signal(self, name: str) -> None:
+        """Stop in order at the first signal, and kill the members at the second."""
+        is_repeated, self._has_received_signal = self._has_received_signal, True
+        if is_repeated:
+            self._shorten_deadline()
+            self._callbacks.print_line(f"{name} again: killing members at once")
+        elif self.has_begun:
+            # One signal means an orderly stop. Its sender may not know that `quaestor down` has begun one.
+            self._callbacks.print_line(f"{name}: stopping already; the next signal kills members at once")
+            return
+        else:
+            self._begin(f"{name}: stopping")
+        self._send_to_root(StopActor(force=is_repeated))
+
+    def handle_cluster_ending(self, message: ClusterEnding) -> None:
+        """Follow a stop that the root has begun."""
+        self.has_failed = self.has_failed or message.has_failed
+        if message.with_members:
+            self._deploys.edit_specs(plan.with_all_members_killed)
+        self._begin(message.reason)
+        if message.force:
+            self._shorten_deadline()
+
+    def _begin(self, reason: str) -> None:
+        self._callbacks.print_line(reason)
+        self._deadline = time.monotonic() + STOP_MARGIN_S + readiness.compute_max_shutdown_s(self._deploys.running_spec)
+        self._deploys.stop()
+        self._service_manager.notify_stopping(reason)
+
+    def _shorten_deadline(self) -> None:
+        """Wait only for the actors, because the members are killed at once."""
+        self._deadline = time.monotonic() + STOP_MARGIN_S + readiness.compute_tree_stop_s(self._deploys.running_spec)
+
+
+class SignalDispatcher:
+    """Turns the signals of a launcher into a stop or a reload."""
+
+    def __init__(self, stop_state: StopState, deploys: DeployManager) -> None:
+        """Record whether the launcher has a terminal, on which the meaning of SIGHUP depends."""
+        self._stop_state = stop_state
+        self._deploys = deploys
+        self._terminal = Terminal()
+
+    def handle_pending(self, pipe: SignalPipe) -> None:
+        """Handle the signals that have come, and reap the orphans that have ended."""
+        numbers = pipe.read()
+        reap_orphans()
+        stop_signals = numbers & STOP_SIGNALS
+        if signal.SIGHUP in numbers and self._terminal.is_closed():
+            stop_signals = stop_signals | {signal.SIGHUP}
+        elif signal.SIGHUP in numbers:
+            self._deploys.begin_read("SIGHUP", ChangeRequest(by=find_user_name(), how="SIGHUP"))
+        if stop_signals:
+            self._stop_state.handle_signal(min(stop_signals).name)
+
+    def sleep(self, pipe: SignalPipe, delay_s: float) -> None:
+        """Sleep until the time is over or a signal comes, and handle that signal."""
+        ready, _, _ = select.select([pipe.fd], [], [], delay_s)
+        if ready:
+            self.handle_pending(pipe)
