@@ -20,6 +20,7 @@ from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
     HostPresence,
+    LocationEventState,
     MemberState,
     StoreConnectionState,
 )
@@ -33,9 +34,9 @@ STATE_WIDTH = 12
 _ERROR_STATES = frozenset({MemberState.FAILED, AgentPhase.GAVE_UP, ActorState.CRASHED})
 _WARNING_STATES = frozenset(
     {MemberState.BACKING_OFF, MemberState.DEGRADED, StoreConnectionState.FALLBACK, HostPresence.LOST}
-    | {"rejected", "withheld"}
+    | {LocationEventState.REJECTED, LocationEventState.WITHHELD}
 )
-"""The states that are logged as warnings. The last two are of locations, and come from the balancer as text."""
+"""The states that are logged as warnings."""
 
 
 class LogFormat(StrEnum):
