@@ -6,10 +6,10 @@ process has ended, twice, or for an address that is in use again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, assert_never
+from typing import assert_never
 
 from thespian.actors import ActorAddress, ChildActorExited
 
@@ -42,7 +42,7 @@ class ChildPlan:
 
     spec: ChildSpec
     actor_class: type[TreeActor]
-    first_message: Callable[[int], Any]
+    first_message: Callable[[int], object]
 
 
 class ChildActors:
@@ -55,29 +55,28 @@ class ChildActors:
     def __init__(
         self,
         owner: ProcessActor,
-        plans: Iterable[ChildPlan],
         *,
-        previous: Iterable[ChildPlan] = (),
         on_ready: Callable[[str, ActorAddress | CarriedAddress], None],
         on_change: Callable[[], None],
         on_stopped: Callable[[], None],
     ) -> None:
-        """Prepare the children; `start` creates them. `previous` ones are created only to stop leftover processes."""
+        """Begin without children; `start` creates them."""
         self._owner = owner
-        plans, previous = list(plans), list(previous)
-        self._plans = {plan.spec.name: plan for plan in (*previous, *plans)}
+        self._plans: dict[str, ChildPlan] = {}
         self._addresses: dict[str, ActorAddress | CarriedAddress] = {}
         self._processes: dict[str, WatchedProcess] = {}
         """The processes of the children that do not run in a carrier, by name."""
         self._on_ready = on_ready
         self._on_change = on_change
         self._on_stopped = on_stopped
-        self.state: SupervisorState = child_actors.create_supervisor_state(
+        self.state: SupervisorState = child_actors.create_supervisor_state(())
+
+    def start(self, plans: Sequence[ChildPlan], *, previous: Sequence[ChildPlan]) -> None:
+        """Create every child. `previous` ones are created only to stop leftover processes."""
+        self._plans = {plan.spec.name: plan for plan in (*previous, *plans)}
+        self.state = child_actors.create_supervisor_state(
             (plan.spec for plan in plans), removed_specs=(plan.spec for plan in previous)
         )
-
-    def start(self) -> None:
-        """Create every child."""
         self._apply_event(child_actors.StartChildren())
 
     def stop(self, *, force: bool, with_leftovers: frozenset[str] = frozenset()) -> None:
@@ -118,11 +117,15 @@ class ChildActors:
         """Stop a child gracefully, and create its next incarnation with a new first message."""
         self._apply_event(child_actors.ReplaceChild(name=name, reason=reason))
 
-    def broadcast(self, message: Any) -> None:
+    def send(self, name: str, message: object) -> None:
+        """Send a message to a child if it runs."""
+        if (address := self.find_address(name)) is not None:
+            self._owner.send(address, message)
+
+    def broadcast(self, message: object) -> None:
         """Send a message to every running child that has a process of its own."""
         for name in self._processes:
-            if (address := self.find_address(name)) is not None:
-                self._owner.send(address, message)
+            self.send(name, message)
 
     def record_sign_of_life(self, name: str) -> None:
         """Count any message of a child as its liveness answer, which may be queued behind hundreds of others."""
@@ -146,7 +149,11 @@ class ChildActors:
             return None
         return self._addresses[name]
 
-    def handle(self, message: Any, sender: ActorAddress) -> bool:
+    def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedAddress]:
+        """Return the addresses of those of these children that run."""
+        return [address for name in names if (address := self.find_address(name)) is not None]
+
+    def handle(self, message: object, sender: ActorAddress) -> bool:
         """Handle a lifecycle message of a child; return False for any other message."""
         match message:
             case ActorReady(identity=identity, pid=pid):

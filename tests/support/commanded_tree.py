@@ -1,6 +1,6 @@
-"""A cluster in this process for the verbs of the command line: real actors, and one clock for both.
+"""A cluster in this process for the commands: real actors, and one clock for both.
 
-The verbs' own code runs as it is. In the place of their connection to another process is one to actors in this one. The
+Their own code runs as it is. In the place of their connection to another process is one to actors in this one. The
 launcher is played, too: it reads the configuration when it is asked to, and keeps what was scaled. Like one of 0.1.0,
 it keeps no history, until a test calls `note_configuration`.
 """
@@ -30,7 +30,7 @@ from quaestor_actors.cli.terminal import following
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.actions import trial
-from quaestor_actors.operations.queries import hosts as asking
+from quaestor_actors.operations.queries import hosts
 from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster
 from quaestor_actors.operations.queries.history import load_cluster_history, require_entry
 from quaestor_actors.util.atomic_file import write_atomically
@@ -39,7 +39,7 @@ LAUNCHER_PID = 4711
 
 
 class ReadHere:
-    """A configuration `Reader` without a child process: pytest's own has threads, and must not be forked."""
+    """A `ConfigurationReader` without a child process: pytest's own has threads, and must not be forked."""
 
     def __init__(self, read: Callable[[Path | None], ConfigurationReading], directory: Path | None) -> None:
         self._reading = read(directory)
@@ -146,22 +146,22 @@ class CommandedTree:
 
 
 @contextmanager
-def commanded_tree(folder: Path, spec: ClusterSpec, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
-    """Run a cluster that verbs find, until the block ends; its launcher reads the files of the folder."""
-    with simple_tree(folder, spec) as tree:
+def commanded_tree(directory: Path, spec: ClusterSpec, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
+    """Run a cluster that commands find, until the block ends; its launcher reads the files of the directory."""
+    with simple_tree(directory, spec) as tree:
         tree.settle()
         commanded = CommandedTree(tree)
-        _publish(folder / "run", spec.name, configuration=folder / "quaestor.cluster.config.yml")
-        monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(folder / "run"))
-        monkeypatch.setattr(asking, "attach", lambda _port: None)
-        monkeypatch.setattr(asking, "ActorSystemConnection", lambda _system: commanded)
+        _publish(directory / "run", spec.name, configuration=directory / "quaestor.cluster.config.yml")
+        monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(directory / "run"))
+        monkeypatch.setattr(hosts, "attach", lambda _port: None)
+        monkeypatch.setattr(hosts, "ActorSystemConnection", lambda _system: commanded)
         # This process holds the lock, and a process cannot see its own locks.
         monkeypatch.setattr(runtime_directory, "find_launcher_pid", lambda _directory: LAUNCHER_PID)
         time = SimpleNamespace(monotonic=tree.clock.now, time=tree.clock.wall_clock, sleep=tree.pass_time)
-        for module in (host_by_host, asking, following, trial, wait):
+        for module in (host_by_host, hosts, following, trial, wait):
             monkeypatch.setattr(module, "time", time)
         for module in (apply, plan):
-            monkeypatch.setattr(module, "Reader", ReadHere)
+            monkeypatch.setattr(module, "ConfigurationReader", ReadHere)
         yield commanded
 
 

@@ -1,4 +1,4 @@
-"""A whole cluster in one process: real actors, a simulated clock and processes, a guardian, operators and faults."""
+"""A whole cluster in one process: real actors, a simulated clock and processes, a launcher, operators and faults."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ MOST_STEPS = 20_000
 
 
 class SimpleTree(SimpleSystem):
-    """The root with all of its descendants, and a guardian that replaces a lost root."""
+    """The root with all of its descendants, and a launcher that replaces a lost root."""
 
-    def __init__(self, folder: Path, spec: ClusterSpec, *, seed: int = 0) -> None:
+    def __init__(self, directory: Path, spec: ClusterSpec, *, seed: int = 0) -> None:
         super().__init__(seed=seed)
         self.spec = spec
-        self.former: tuple[AgentSpec, ...] = ()
-        self.directory = folder
+        self._removed_agents: tuple[AgentSpec, ...] = ()
+        self.directory = directory
         self._requests = 0
         for name in ("agents", "logs"):
-            (folder / name).mkdir()
+            (directory / name).mkdir()
         self.launch()
 
     def launch(self) -> None:
@@ -60,7 +60,7 @@ class SimpleTree(SimpleSystem):
                 environment=(),
                 state_directory=self.directory / "agents",
                 log_directory=self.directory / "logs",
-                removed_agents=self.former,
+                removed_agents=self._removed_agents,
             ),
         )
         if self._stop is not None:
@@ -126,7 +126,7 @@ class SimpleTree(SimpleSystem):
         self.settle()
 
     def reload(self, spec: ClusterSpec) -> None:
-        self.former = list_removed_agents(self.spec, spec, self.former)
+        self._removed_agents = list_removed_agents(self.spec, spec, self._removed_agents)
         self.spec = spec
         self.bystander.knows_gates(())
         self.bystander.has_changed = True
@@ -179,7 +179,7 @@ class SimpleTree(SimpleSystem):
                 assert self.steps - before < MOST_STEPS, "the actors do not come to rest"
 
     def step(self) -> bool:
-        """Run one step. The guardian replaces a lost root."""
+        """Run one step. The launcher replaces a lost root."""
         happened = super().step()
         if not self.lives(self.root) and not self.has_stopped:
             self._start_root()
@@ -205,9 +205,9 @@ def cluster(*agents: AgentSpec, **changes: Any) -> ClusterSpec:
 
 
 @contextmanager
-def simple_tree(folder: Path, spec: ClusterSpec, *, seed: int = 0) -> Iterator[SimpleTree]:
+def simple_tree(directory: Path, spec: ClusterSpec, *, seed: int = 0) -> Iterator[SimpleTree]:
     """Run a cluster in this process until the block ends."""
-    tree = SimpleTree(folder, spec, seed=seed)
+    tree = SimpleTree(directory, spec, seed=seed)
     try:
         yield tree
     finally:

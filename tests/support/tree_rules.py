@@ -22,12 +22,21 @@ from quaestor_actors.actors.messages.registry import AnnounceRegistrations, Dere
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
+from quaestor_actors.core.states import ActorState, AgentPhase, MemberState
+from quaestor_actors.daemon.root.child_plans import format_supervisor_name
 from quaestor_actors.testing.processes import FakeProcess
 
-WITHOUT_PROCESS = {"pending", "stopped", "backing_off", "failed"}
-WAITING = {"starting", "degraded", "draining", "stopping", "backing_off"}
+WITHOUT_PROCESS = {MemberState.PENDING, MemberState.STOPPED, MemberState.BACKING_OFF, MemberState.FAILED}
+WAITING = {
+    MemberState.STARTING,
+    MemberState.DEGRADED,
+    MemberState.DRAINING,
+    MemberState.STOPPING,
+    MemberState.BACKING_OFF,
+}
 QUIET_S = 90.0
 """Without faults everything is at rest after this time: all back-offs, deadlines and windows are shorter."""
 MEMORY_DISK = Path("/dev/shm")  # noqa: S108 - a fast disk, if there is one; the directory in it is private
@@ -60,7 +69,7 @@ class TreeRules(RuleBasedStateMachine):
             self.tree.world.look()
             for _ in range(self.half_way):
                 self.tree.step()
-        assert len(self.tree.spawned) - before < 20, "members are started again and again without a pause"
+        assert len(self.tree.spawned) - before < 20, "members are started again and again without a delay"
 
     @property
     def actors(self) -> dict[str, TreeActor]:
@@ -153,7 +162,7 @@ class TreeRules(RuleBasedStateMachine):
     def pid_is_used_again(self, data: st.DataObject) -> None:
         """A member ends while it has no supervisor, and a foreign process gets its pid."""
         process = self.some_member(data)
-        name = process and f"agent/{member_of(process).rpartition('/')[0]}"
+        name = process and format_supervisor_name(MemberName.parse(member_of(process)).agent)
         if process and name in self.actors:
             self.tree.kill(name)
             self.tree.processes.exit(process)
@@ -190,7 +199,7 @@ class TreeRules(RuleBasedStateMachine):
     @rule(kind=MESSAGES, data=st.data())
     def last_message_of_a_dead_actor_comes_late(self, kind: type, data: st.DataObject) -> None:
         process = self.some_member(data)
-        name = process and f"agent/{member_of(process).rpartition('/')[0]}"
+        name = process and format_supervisor_name(MemberName.parse(member_of(process)).agent)
         if process is None or name not in self.actors:
             return
         self.tree.fates[kind] = "held"
@@ -204,7 +213,7 @@ class TreeRules(RuleBasedStateMachine):
         self.settle()
 
     @rule(data=st.data(), health=SIGNS_OF_HEALTH)
-    def health_news_comes_after_a_restart(self, data: st.DataObject, health: Health) -> None:
+    def health_update_comes_after_a_restart(self, data: st.DataObject, health: Health) -> None:
         self.tree.settle()
         if process := self.some_member(data):
             self.tree.fates[HealthUpdate] = "held"
@@ -216,7 +225,7 @@ class TreeRules(RuleBasedStateMachine):
             before = self.tree.pids
             self.tree.release_held()
             self.tree.settle()
-            assert before.items() <= self.tree.pids.items(), "a member ended for the health of its former process"
+            assert before.items() <= self.tree.pids.items(), "a member ended for the health of its previous process"
 
     # Operators and time
 
@@ -227,7 +236,7 @@ class TreeRules(RuleBasedStateMachine):
         self.tree.command(command, name)
         self.half_way = None
         if command is MemberCommand.STOP and (view := self.view()) is not None:
-            going = {"stopped", "stopping", "draining"}
+            going = {MemberState.STOPPED, MemberState.STOPPING, MemberState.DRAINING}
             self.stopped |= {m.member for m in view.members if m.member.startswith(name) and m.state in going}
 
     def reload(self, spec: ClusterSpec) -> None:
@@ -253,7 +262,7 @@ class TreeRules(RuleBasedStateMachine):
         if self.half_way is not None:
             return None
         view = self.tree.status()
-        return view if all(each.state == "running" for each in view.actors) else None
+        return view if all(each.state == ActorState.RUNNING for each in view.actors) else None
 
     def strangers(self) -> list[FakeProcess]:
         actors = {id(self.tree.process_of_actor(name)) for name in self.actors}
@@ -288,7 +297,7 @@ class TreeRules(RuleBasedStateMachine):
             assert each.state not in WITHOUT_PROCESS or each.member not in self.tree.members, each
 
     def only_serving_members_are_discoverable(self, view: TreeView) -> None:
-        expected = {each.port: each.incarnation for each in view.members if each.state == "serving"}
+        expected = {each.port: each.incarnation for each in view.members if each.state == MemberState.SERVING}
         found = {port: each.incarnation for port, each in self.tree.discoverable.items()}
         assert found == expected, (found, view.members)
         for port in found:
@@ -298,16 +307,16 @@ class TreeRules(RuleBasedStateMachine):
                 assert self.tree.world.health_of(process) is Health.SERVING
 
     def waiting_members_have_deadlines(self, view: TreeView) -> None:
-        running = {each.agent for each in view.agents if each.phase == "running"}
+        running = {each.agent for each in view.agents if each.phase == AgentPhase.RUNNING}
         for each in view.members:
             assert each.state not in WAITING or each.deadline is not None, each
-            agent = each.member.rpartition("/")[0]
-            if each.state == "pending" and agent in running:
+            agent = MemberName.parse(each.member).agent
+            if each.state == MemberState.PENDING and agent in running:
                 others = [m for m in view.members if m.member.startswith(f"{agent}/") and m is not each]
                 assert any(other.deadline is not None for other in others), f"{each.member} waits for no other member"
 
     def is_unprobed(self, view: TreeView, port: int) -> bool:
-        owner = next(each for each in view.members if each.port == port).member.rpartition("/")[0]
+        owner = next(each for each in view.members if each.port == port).agent
         specs = {each.agent_type: each for each in self.tree.spec.agents}
         return owner not in specs or specs[owner].probe.kind is ProbeKind.NONE
 
@@ -360,7 +369,9 @@ class TreeRules(RuleBasedStateMachine):
         view = self.view()
         assert view is not None, "not all actors run"
         assert {each.member for each in view.members} == names_of(tree.spec), view.members
-        assert {each.state for each in view.members if each.member not in self.done} <= {"serving"}, view.members
+        assert {each.state for each in view.members if each.member not in self.done} <= {MemberState.SERVING}, (
+            view.members
+        )
         assert not [each for each in view.agents if each.to_replace], view.agents
         self.only_serving_members_are_discoverable(view)
 

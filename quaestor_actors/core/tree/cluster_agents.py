@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from graphlib import TopologicalSorter
 from types import MappingProxyType
-from typing import Any, assert_never
+from typing import assert_never
 
 from quaestor_actors.core.agent import one_off, trial
 from quaestor_actors.core.agent.rolling import list_outdated_members
@@ -162,10 +162,10 @@ def _configure_user_actor(spec: ActorSpec, known: TrackedAgent | None) -> Tracke
 
 def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentReport:
     """Return what an agent reports to the root about its members."""
-    fields = _collect_replacement_fields(group, is_one_off=is_one_off)
+    report = _build_report_without_conditions(group, is_one_off=is_one_off)
     if group.phase is AgentPhase.WAITING or (not group.configured_fingerprints and group.trial.list_pending_members()):
         # Any members are left over from before, and the configured ones may not be known yet.
-        return AgentReport(phase=group.phase, reason=group.reason, **fields)
+        return report
     configured = [member for name, member in group.members.items() if name in group.configured_fingerprints]
     reached = {
         Condition.STARTED: all(m.process is not None or m.foreign or m.completed for m in configured),
@@ -174,13 +174,13 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
         Condition.COMPLETED: all(m.completed for m in configured) or (group.has_completed and group.trial.is_open),
     }
     met = frozenset(condition for condition, is_met in reached.items() if is_met)
-    at_rest = next(
+    halted_member = next(
         (f"{m.member_id}: {m.reason}" for m in configured if m.state in TERMINAL_STATES and not m.completed), ""
     )
-    return AgentReport(phase=group.phase, reason=group.reason, met_conditions=met, halted_member=at_rest, **fields)
+    return replace(report, met_conditions=met, halted_member=halted_member)
 
 
-def _collect_replacement_fields(group: AgentState, *, is_one_off: bool) -> dict[str, Any]:
+def _build_report_without_conditions(group: AgentState, *, is_one_off: bool) -> AgentReport:
     change = group.trial
     left = change.list_pending_members() if change.max_members is None and (change.is_open or not is_one_off) else []
     coming = (name for name in left if name in group.members and not group.members[name].is_stopped_by_operator)
@@ -192,22 +192,24 @@ def _collect_replacement_fields(group: AgentState, *, is_one_off: bool) -> dict[
         finished = TrialStage.WAIT
     else:
         finished = change.stage if group.phase is AgentPhase.DONE else trial.find_finished_stage(change, group.members)
-    return {
-        "to_replace": tuple(name for name in group.members if name in to_replace),
-        "aborted": group.rollout.abort_reason,
-        "rolling_restarts": group.rollout.number,
-        "change": change.change_number,
-        "change_stopped": change.stop_reason,
-        "finished": finished,
-        "most": change.max_members,
-        "has_processes": any(
+    return AgentReport(
+        phase=group.phase,
+        reason=group.reason,
+        to_replace=tuple(name for name in group.members if name in to_replace),
+        aborted=group.rollout.abort_reason,
+        rolling_restarts=group.rollout.number,
+        change=change.change_number,
+        change_stopped=change.stop_reason,
+        finished=finished,
+        most=change.max_members,
+        has_processes=any(
             each.state in LIVE_STATES or each.state is MemberState.BACKING_OFF for each in group.all_processes
         ),
-        "affected": change.affected_member_count,
-        "changed": sum(map(change.is_applied_to_member, group.members.values())),
-        "settles_at": None if is_one_off else group.settles_at,
-        "is_one_off": is_one_off,
-    }
+        affected=change.affected_member_count,
+        changed=sum(map(change.is_applied_to_member, group.members.values())),
+        settles_at=None if is_one_off else group.settles_at,
+        is_one_off=is_one_off,
+    )
 
 
 def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsStep:

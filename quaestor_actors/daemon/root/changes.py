@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
+from typing import NamedTuple
 
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.changes import interim, late_runs, leaving, progress, scaling
 from quaestor_actors.core.changes.leaving import LeavingAgents
+from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.changes.progress import ChangeProgress
-from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange, StepKind
+from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange, StepKind, edit_previous_spec
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
+
+
+class PlannedScaling(NamedTuple):
+    """The desired specification and the change after an agent is scaled, and the plan that leads there."""
+
+    desired_spec: ClusterSpec
+    change: ConfigurationChange | None
+    plan: ChangePlan
 
 
 class ChangeRunner:
@@ -66,7 +76,7 @@ class ChangeRunner:
     def advance(
         self, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced: Container[str]
     ) -> tuple[set[str], ChangeVerdict | None]:
-        """Advance the change with `progress.advance`; return the agents whose plans have changed, and a new verdict."""
+        """Advance the change by the last reports; return the agents whose plans have changed, and a new verdict."""
         if (before := self.progress) is None:
             return set(), None
         after = self.progress = progress.advance_progress(before, cluster, agents, unplaced)
@@ -77,7 +87,29 @@ class ChangeRunner:
         names = set(cluster.agents) if after.failure else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
 
-    def explain_no_scaling(self, agent: str, count: int) -> str | None:
+    def describe_step(self, change_number: int) -> str | None:
+        """Return the step that a change has reached, for people; None if that change is not in progress."""
+        if self.progress is None or self.progress.change.number != change_number:
+            return None
+        return self.progress.step_description
+
+    def plan_scaling(self, agent: str, count: int) -> PlannedScaling | scaling.Unscalable:
+        """Return what another number of members would change, or why the agent cannot have it."""
+        after = scaling.scale_agent(self.desired_spec, agent, count)
+        if isinstance(after, scaling.Unscalable):
+            if after.is_unknown and agent in self.last_good_agents:
+                return scaling.Unscalable(reason=f"the configuration on trial removes {agent}; abort it first")
+            return after
+        if reason := self._explain_no_scaling(agent, count):
+            return scaling.Unscalable(reason=f"until the change is in force, {reason}")
+        # During a change both configurations have the number, so added members start with the last good one.
+        change = edit_previous_spec(self.change, lambda previous: scaling.scale_if_possible(previous, agent, count))
+        old, new = (None if each is None else each.previous_spec for each in (self.change, change))
+        if old is None or new is None or old == new:
+            old, new = self.desired_spec, after
+        return PlannedScaling(desired_spec=after, change=change, plan=build_plan(old, new))
+
+    def _explain_no_scaling(self, agent: str, count: int) -> str | None:
         """Return why the change keeps an agent from having a number of members; None: it does not."""
         steps = () if self.change is None else self.change.steps
         if any(step.kind is StepKind.RUN and agent in step.agents for step in steps):

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import TreeActor
@@ -38,11 +38,11 @@ from quaestor_actors.core.etcd.space import derive_space_rules
 from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.hosts.grants import StepPermit
 from quaestor_actors.core.hosts.selector import qualify_with_host
-from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree import cluster_agents
+from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations
 from quaestor_actors.core.tree.child_actors import ChildSpec, RestartRule
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.daemon.root.changes import ChangeRunner
@@ -71,6 +71,11 @@ STOP_TRIES = 3
 def format_supervisor_name(agent_type: str) -> str:
     """Return the name of the actor that supervises an agent."""
     return f"agent/{agent_type}"
+
+
+def parse_supervisor_name(name: str) -> str:
+    """Return the agent that the actor of this name supervises."""
+    return name.removeprefix("agent/")
 
 
 def format_user_actor_name(name: str) -> str:
@@ -105,13 +110,13 @@ def _uses_tls(spec: ClusterSpec) -> bool:
 class ChildPlans:
     """The plans of all children of one root; `spec` may be replaced at any time."""
 
-    def __init__(self, start: StartRoot, is_open: Callable[[str], bool]) -> None:
+    def __init__(self, start: StartRoot, *, may_agent_start: Callable[[str], bool]) -> None:
         """Take the root's first message, and a function that returns whether an agent's members may start."""
         self._start_message = start
         self._removed_agents = [each for each in start.removed_agents if self._get_state_path(each).exists()]
         self.changes = ChangeRunner(start.spec, start.change, self._removed_agents)
         self.spec = self.changes.running_spec
-        self._is_gate_open = is_open
+        self._may_agent_start = may_agent_start
         self.step_permits: Mapping[str, StepPermit] = {}
         """The coordinator's token and answer for each floating one-off step, by agent."""
         self.initial_plans: dict[str, AgentPlan] = {}
@@ -253,45 +258,30 @@ class ChildPlans:
     def _get_state_path(self, agent: AgentSpec) -> Path:
         return self._start_message.state_directory / f"{agent.agent_type}.json"
 
-    def list_static_registrations(self) -> tuple[Registration, ...]:
-        """Return the services that run outside of the cluster, and that the registry lists while the cluster runs."""
-        return tuple(
-            Registration(
-                location=Location(service_name=name, host_name=agent.host_name, port=port, use_tls=agent.use_tls),
-                tls=agent.tls,
-                is_static=True,
-            )
-            for agent in self.spec.static_agents
-            for name in agent.service_names or (agent.agent_type,)
-            for port in agent.ports
-        )
-
-    def collect_service_tls(self) -> dict[str, ClientTls]:
-        """Return the TLS settings for connections to services, by service name, from the agents configured here."""
-        balanced = self.spec.balancer.agents if self.spec.balancer is not None else ()
-        agents = (*self.spec.agents, *balanced)
-        known = {name: agent.tls for agent in reversed(agents) if agent.use_tls for name in agent.service_names}
-        others = {agent.agent_type: agent.tls for agent in balanced if agent.use_tls and not agent.service_names}
-        return others | known
-
-    def _build_child_plan(
+    def _build_child_plan(  # noqa: PLR0913 - the fields of a child's specification
         self,
         name: str,
         actor_class: type[TreeActor],
         *,
         rank: int,
-        build_first_message: Callable[[int], Any],
+        build_first_message: Callable[[int], object],
         stop_s: float | None = None,
-        **details: Any,
+        member_count: int = 0,
+        restart_rule: RestartRule | None = None,
+        carrier: str = "",
+        needs_pings: bool = False,
     ) -> ChildPlan:
-        """Return the plan of a child; `details` are fields of `ChildSpec`."""
+        """Return the plan of a child; `stop_s` is the time that its own work may need at a stop."""
         keeps_processes = stop_s is not None
         spec = ChildSpec(
             name=name,
             stop_rank=rank,
             stop_deadline_s=(stop_s or 0.0) + STOP_MARGIN_S,
             max_stop_attempts=STOP_TRIES if keeps_processes else 1,
-            **details,
+            member_count=member_count,
+            restart_rule=restart_rule,
+            carrier=carrier,
+            needs_pings=needs_pings,
         )
         return ChildPlan(spec=spec, actor_class=actor_class, first_message=build_first_message)
 
@@ -337,9 +327,9 @@ class ChildPlans:
             return StartRegistry(
                 identity=self._build_identity(REGISTRY, incarnation),
                 awaited_owners=frozenset(agent.agent_type for agent in self.agents.values()),
-                static_registrations=self.list_static_registrations(),
+                static_registrations=list_static_registrations(self.spec),
                 stores=self.spec.stores,
-                tls=self.collect_service_tls(),
+                tls=collect_registry_tls(self.spec),
                 directory=self._start_message.state_directory,
                 other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
                 space_rules=derive_space_rules(self.spec),
@@ -483,7 +473,7 @@ class ChildPlans:
                 environment=self._start_message.environment,
                 state_path=self._get_state_path(agent),
                 log_directory=self._start_message.log_directory,
-                gate_open=name in self.agents and self._is_gate_open(agent.agent_type),
+                gate_open=name in self.agents and self._may_agent_start(agent.agent_type),
                 fresh=incarnation == 1 and self._start_message.identity.incarnation == 1,
             )
 

@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.states import ActorState
+from quaestor_actors.core.states import ActorState, ClusterPhase
 
 RING_NAME = "cluster.events"
 
@@ -38,6 +38,11 @@ class RootEventRecorder:
         self._cluster = cluster
         self._ring = EventRing(owner, log_directory / RING_NAME)
         self._phase: str | None = None
+
+    def record_start(self, incarnation: int) -> None:
+        """Record that the cluster runs, with this incarnation of the root."""
+        reason = "launched" if incarnation == 1 else f"every actor was started again (tree number {incarnation})"
+        self.record_cluster_phase(ClusterPhase.RUNNING.value, reason)
 
     def record_cluster_phase(self, phase: str, reason: str) -> None:
         """Record that the cluster runs, stops or has stopped. A phase that is recorded already is not repeated."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import assert_never
 
 from thespian.actors import ActorAddress
 
@@ -30,7 +30,12 @@ from quaestor_actors.core.hosts.grants import (
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.spec import ClusterSpec, Slot
 from quaestor_actors.core.states import ActorState
-from quaestor_actors.daemon.root.child_plans import COORDINATOR, ChildPlans, format_supervisor_name
+from quaestor_actors.daemon.root.child_plans import (
+    COORDINATOR,
+    ChildPlans,
+    format_supervisor_name,
+    parse_supervisor_name,
+)
 from quaestor_actors.daemon.root.events import RootEventRecorder
 
 _INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
@@ -39,12 +44,14 @@ _INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
 class FloatingAgents:
     """The floating agents of one root."""
 
-    def __init__(self, owner: TreeActor, plans: ChildPlans, terms: TermFile, events: RootEventRecorder) -> None:
+    def __init__(
+        self, owner: TreeActor, plans: ChildPlans, children: ChildActors, terms: TermFile, events: RootEventRecorder
+    ) -> None:
         """Begin with the grant that the coordinator has saved, if it is still valid; else without any."""
         self._owner = owner
         self._events = events
         self._plans = plans
-        self._children: ChildActors | None = None
+        self._children = children
         self._coordinator: ActorAddress | None = None
         remembered = terms.load() if self._list_floating_agents() else None
         is_valid = remembered is not None and owner.env.boot_clock() < remembered.stops_at
@@ -69,10 +76,6 @@ class FloatingAgents:
         self.view: CoordinationView | None = None
         """The last report of the coordinator; None before the first."""
 
-    def set_children(self, children: ChildActors) -> None:
-        """Set the root's children, as soon as they exist."""
-        self._children = children
-
     def apply_grant(self, spec: ClusterSpec) -> ClusterSpec:
         """Return a specification with the granted members."""
         return apply_grant(spec, self._grant.tokens_by_slot)
@@ -94,8 +97,8 @@ class FloatingAgents:
             and (slot not in self._grant.tokens_by_slot or self._applied_grants.get(slot.agent) != self._grant.number)
         }
 
-    def handle(self, message: Any) -> bool:
-        """Handle a message of the coordinator; return whether it was one."""
+    def handle(self, message: Grant | JobRecordsStored | StepsAnswered | CoordinationReported) -> None:
+        """Handle a message of the coordinator."""
         match message:
             case Grant():
                 self._handle_grant(message)
@@ -110,8 +113,7 @@ class FloatingAgents:
                 self._events.record_coordination(self.view, message.view)
                 self.view = message.view
             case _:
-                return False
-        return True
+                assert_never(message)
 
     def _handle_grant(self, grant: Grant) -> None:
         if grant.number <= self._grant.number:
@@ -136,7 +138,7 @@ class FloatingAgents:
 
     def _send_plans(self, agents: set[str]) -> None:
         for name in agents:
-            if (address := self._find_child_address(format_supervisor_name(name))) is not None:
+            if (address := self._children.find_address(format_supervisor_name(name))) is not None:
                 plan = self._plans.build_agent_plan(format_supervisor_name(name))
                 self._owner.send(address, ConfigureAgent(plan=plan))
                 self.send_job_record(name)
@@ -144,17 +146,12 @@ class FloatingAgents:
     def send_job_record(self, agent: str) -> None:
         """Send a floating job its record. Call this after each plan, as it ignores records of other tokens."""
         record, spec = self._stored_records.get(Slot(agent, 1)), self._plans.agents.get(format_supervisor_name(agent))
-        if (
-            record is not None
-            and spec is not None
-            and spec.job
-            and (address := self._find_child_address(format_supervisor_name(agent)))
-        ):
-            self._owner.send(address, record)
+        if record is not None and spec is not None and spec.job:
+            self._children.send(format_supervisor_name(agent), record)
 
     def on_agent_report(self, message: AgentChanged) -> None:
         """Remember which grant an agent has carried out; a call of `notify_coordinator` follows."""
-        agent = message.agent.removeprefix("agent/")
+        agent = parse_supervisor_name(message.agent)
         self._applied_grants[agent] = message.grant
         if message.record is not None:
             self._desired_records[Slot(agent, 1)] = message.record
@@ -213,13 +210,12 @@ class FloatingAgents:
     def leave_cluster(self) -> None:
         """Ask the coordinator to stop the floating members here, so that other hosts can run them."""
         self._is_leaving = True
-        if (coordinator := self._find_child_address(COORDINATOR)) is not None:
-            self._owner.send(coordinator, HostLeaving())
+        self._children.send(COORDINATOR, HostLeaving())
 
     def on_spec_changed(self, before: ClusterSpec) -> None:
         """Send the coordinator the changes of a new specification, or replace it if the store has changed."""
-        spec, coordinator = self._plans.spec, self._find_child_address(COORDINATOR)
-        if coordinator is None or self._children is None:
+        spec, coordinator = self._plans.spec, self._children.find_address(COORDINATOR)
+        if coordinator is None:
             return
         if before.stores[:1] != spec.stores[:1]:
             self._children.replace(COORDINATOR, "its configuration changed")
@@ -233,8 +229,5 @@ class FloatingAgents:
         return frozenset(Slot(agent.agent_type, 1) for agent in self._plans.spec.agents if agent.step_digest)
 
     def _get_child_state(self, name: str) -> ActorState | None:
-        child = None if self._children is None else self._children.state.children.get(name)
+        child = self._children.state.children.get(name)
         return None if child is None else child.state
-
-    def _find_child_address(self, name: str) -> ActorAddress | None:
-        return None if self._children is None else self._children.find_address(name)

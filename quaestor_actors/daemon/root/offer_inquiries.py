@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Any
+from typing import assert_never
 
 from thespian.actors import ActorAddress
 
@@ -56,8 +56,8 @@ class OfferInquiries:
         """The inquiries that wait for answers, by number."""
         self._last_inquiry_number = 0
 
-    def handle(self, message: Any, sender: ActorAddress) -> bool:
-        """Handle a message about offers; return whether it was one."""
+    def handle(self, message: OffersWanted | OffersRequest | OffersReply, sender: ActorAddress) -> None:
+        """Begin an inquiry, or add an answer to one."""
         match message:
             case OffersWanted():
                 self._ask_for_agent(message)
@@ -70,9 +70,8 @@ class OfferInquiries:
                         pending, inquiry=inquiry.add_answer(pending.inquiry, name, message)
                     )
             case _:
-                return False
+                assert_never(message)
         self.wake()
-        return True
 
     def wake(self) -> None:
         """Reply to the requests that have all answers, or whose time is over."""

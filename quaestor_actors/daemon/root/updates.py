@@ -11,8 +11,10 @@ from dataclasses import replace
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.launcher import TreeChanged
 
+_LAUNCHER_WAKE_KEY = "launcher"
 RETRY_S = 0.02
 """The time between two checks whether the receiver has taken the last message."""
 
@@ -54,8 +56,45 @@ class UpdateSender:
             self._owner.send(self._receiver, change)
 
 
+class TreeFollowers:
+    """The receivers of the tree's changes: the launcher, which is the root's parent, and children that have asked."""
+
+    def __init__(self, owner: TreeActor, children: ChildActors) -> None:
+        self._owner = owner
+        self._children = children
+        self.launcher = UpdateSender(owner, owner.parent, key=_LAUNCHER_WAKE_KEY)
+        self._senders: dict[str, UpdateSender] = {}
+        """The senders for the children that follow the tree, by the child's name, which is also the wakeup's key."""
+
+    def add_child(self, name: str, address: ActorAddress) -> None:
+        """Send a child each change from now on."""
+        self._senders[name] = UpdateSender(self._owner, address, key=name)
+
+    def remove_ended_children(self) -> None:
+        """Forget the children that no longer run. Their next incarnations ask again."""
+        self._senders = {name: each for name, each in self._senders.items() if self._children.find_address(name)}
+
+    def notify(self, change: TreeChanged | None) -> None:
+        """Send all followers a change, if there is one."""
+        if change is not None:
+            for sender in (self.launcher, *self._senders.values()):
+                sender.notify(change)
+
+    def send_to_children(self, message: object) -> None:
+        """Send any other message to the children that follow the tree."""
+        for sender in self._senders.values():
+            sender.send(message)
+
+    def wake(self, key: str) -> bool:
+        """Send the changes that a follower was too busy for; return whether the key is that of a follower."""
+        sender = self.launcher if key == _LAUNCHER_WAKE_KEY else self._senders.get(key)
+        if sender is not None:
+            sender.wake()
+        return sender is not None
+
+
 def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | None:
-    """Return both changes as one; None if that would lose their order, as `gone` applies after `members`."""
+    """Return both changes as one; None if that would lose their order, as removals apply after `members`."""
     if before.removed_members and {member.member for member in after.members} & set(before.removed_members):
         return None
     return replace(

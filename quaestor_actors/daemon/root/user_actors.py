@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from thespian.actors import ActorAddress
 
@@ -36,16 +35,12 @@ class UserActorManager:
         self._plans = plans
         self._children = children
 
-    def handle(self, message: Any, sender: ActorAddress) -> bool:
-        """Handle a request to find an actor; return False for any other message."""
-        match message:
-            case FindActor():
-                self._find_actor(message, sender)
-            case FindActorOnThisHost():
-                self._owner.send(sender, self._locate_on_this_host(message.name, message.request_id))
-            case _:
-                return False
-        return True
+    def handle(self, message: FindActor | FindActorOnThisHost, sender: ActorAddress) -> None:
+        """Handle a request to find an actor."""
+        if isinstance(message, FindActor):
+            self._find_actor(message, sender)
+        else:
+            self._owner.send(sender, self._locate_on_this_host(message.name, message.request_id))
 
     def build_agent_reports(self, cluster: ClusterAgents) -> list[AgentReported]:
         """Return the changes of user actors as reports of agents, which is how `core.tree.cluster_agents` treats them.

@@ -10,7 +10,9 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.agent import AgentChanged
+from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.actors.messages.supervision import PortReported
 from quaestor_actors.actors.messages.view import (
     ActorView,
     AgentView,
@@ -31,7 +33,13 @@ from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents, TrackedAgent
-from quaestor_actors.daemon.root.child_plans import AGENTS, PROBER, ChildPlans, format_supervisor_name
+from quaestor_actors.daemon.root.child_plans import (
+    AGENTS,
+    PROBER,
+    ChildPlans,
+    format_supervisor_name,
+    parse_supervisor_name,
+)
 from quaestor_actors.daemon.root.events import RootEventRecorder
 
 WAKE_KEY = "silence"
@@ -40,10 +48,17 @@ _ETCD_WAIT_STATES = frozenset({MemberState.STARTING, MemberState.SERVING, Member
 
 
 class RootView:
-    """The last reports of the root's children. It decides nothing."""
+    """The last reports of the root's children. It records the events that they imply, and decides nothing."""
 
-    def __init__(self, root: TreeActor, plans: ChildPlans, children: ChildActors, events: RootEventRecorder) -> None:
-        """Begin empty. All arguments are parts of the root, which changes them."""
+    def __init__(
+        self,
+        root: TreeActor,
+        plans: ChildPlans,
+        children: ChildActors,
+        events: RootEventRecorder,
+        configuration: ConfigurationView | None,
+    ) -> None:
+        """Begin with the state of the last configuration, and without reports."""
         self._root = root
         self._plans = plans
         self._children = children
@@ -51,16 +66,16 @@ class RootView:
         self.members: dict[str, MemberView] = {}
         """The members as their supervisors have last reported them.
 
-        Status output gets them from `tree` and `detect_silent_actors`.
+        Status output gets them from `build_tree_view` and `detect_silent_actors`.
         """
         self._reporter_incarnations: dict[str, int] = {}
         """The incarnation of each supervisor at the time of its last report."""
         self._carrier_silence = self._prober_silence = silence.SupervisorSilence()
         self._etcd_wait_reason = ""
         """Why this host's etcd does not serve, according to its keeper."""
-        self.balancer_address: str | None = None
-        self.registry: RegistryView | None = None
-        self.configuration: ConfigurationView | None = None
+        self._balancer_address: str | None = None
+        self._registry: RegistryView | None = None
+        self.configuration = configuration
         self.reloads = 0
         """The number of configurations that the root has received since its start."""
         self._recent_restarts: dict[str, tuple[float, ...]] = {}
@@ -93,6 +108,32 @@ class RootView:
         there = {member.member for member in message.members}
         known = (name for name in self.members if _get_supervisor_name(name) == message.agent)
         return tuple(name for name in known if name not in there)
+
+    def apply_balancer_report(self, message: BalancerChanged) -> TreeChanged:
+        """Apply a report of a balancer; return the changes of its locations."""
+        self._balancer_address = message.address
+        self._events.record_location_changes(message.locations)
+        return TreeChanged(locations=message.locations)
+
+    def apply_registry_report(self, registry: RegistryView) -> TreeChanged | None:
+        """Apply a report of the registry; return the change, unless only numbers have changed: they always do."""
+        before, self._registry = self._registry, registry
+        if before is not None and _summarize_registry(before) == _summarize_registry(registry):
+            return None
+        self._events.record_registry_state(before, registry)
+        return TreeChanged(registry=registry)
+
+    def apply_port_report(self, message: PortReported) -> TreeChanged:
+        """Return the announcement of where an actor listens, or of why it cannot."""
+        if message.error:
+            self._events.record_listen_error(message.name, message.error)
+        return TreeChanged(announcements=(message.error or f"{message.name} on {message.address}",))
+
+    def set_configuration(self, configuration: ConfigurationView) -> TreeChanged:
+        """Store the state of the last configuration, and return the change."""
+        self._events.record_configuration_result(self.configuration, configuration)
+        self.configuration = configuration
+        return TreeChanged(configuration=configuration)
 
     def detect_silent_actors(self) -> TreeChanged | None:
         """Return the members that have become unknown, or known again. The root gets `WAKE_KEY` when this is due."""
@@ -164,7 +205,7 @@ class RootView:
     def remove_agents(self, names: set[str]) -> None:
         """Remove agents that are no longer configured."""
         for name in names:
-            self._published_agents.pop(name.removeprefix("agent/"), None)
+            self._published_agents.pop(parse_supervisor_name(name), None)
             self._recent_restarts.pop(name, None)
 
     def remove_members_without_agent(self) -> TreeChanged | None:
@@ -266,8 +307,8 @@ class RootView:
                 or self._etcd_wait_reason
                 else self.members.values()
             ),
-            balancer_address=self.balancer_address if self._plans.spec.balancer is not None else None,
-            registry=self.registry,
+            balancer_address=self._balancer_address if self._plans.spec.balancer is not None else None,
+            registry=self._registry,
             reloads=self.reloads,
             configuration=self._plans.spec.digest,
             scaled=tuple(agent for agent, _ in self._plans.spec.scaled),
@@ -319,6 +360,11 @@ class RootView:
 
 def _get_supervisor_name(member: str) -> str:
     return format_supervisor_name(MemberName.parse(member).agent)
+
+
+def _summarize_registry(registry: RegistryView) -> tuple[str, bool, str]:
+    """Return the part of a registry's view whose changes the launcher and the notifier need."""
+    return registry.state, registry.size_bytes is None, registry.space_warning
 
 
 def _has_actor_changed(new: ActorView, old: ActorView | None) -> bool:

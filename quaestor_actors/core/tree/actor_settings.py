@@ -1,0 +1,71 @@
+"""The settings that the root's children get only at their start, and which specifications make a child outdated.
+
+The root replaces an outdated child. A child that only one of two specifications has is created or removed instead.
+"""
+
+from __future__ import annotations
+
+from quaestor_actors.core.etcd.agent import find_managed_etcd
+from quaestor_actors.core.etcd.space import derive_space_rules
+from quaestor_actors.core.location import ClientTls, Location, Registration
+from quaestor_actors.core.spec import ClusterSpec
+
+
+def list_static_registrations(spec: ClusterSpec) -> tuple[Registration, ...]:
+    """Return the services that run outside of the cluster, and that the registry lists while the cluster runs."""
+    return tuple(
+        Registration(
+            location=Location(service_name=name, host_name=agent.host_name, port=port, use_tls=agent.use_tls),
+            tls=agent.tls,
+            is_static=True,
+        )
+        for agent in spec.static_agents
+        for name in agent.service_names or (agent.agent_type,)
+        for port in agent.ports
+    )
+
+
+def collect_registry_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
+    """Return the TLS settings for connections to services, by service name, from the agents configured here."""
+    balanced = spec.balancer.agents if spec.balancer is not None else ()
+    agents = (*spec.agents, *balanced)
+    known = {name: agent.tls for agent in reversed(agents) if agent.use_tls for name in agent.service_names}
+    others = {agent.agent_type: agent.tls for agent in balanced if agent.use_tls and not agent.service_names}
+    return others | known
+
+
+def is_balancer_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
+    """Return whether the balancer's frontends must be replaced."""
+    return before.balancer is not None and after.balancer not in {None, before.balancer}
+
+
+def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
+    """Return whether the registry must be replaced. One without a store takes new static services while it runs."""
+    if before.stores != after.stores:
+        return True
+    return bool(after.stores) and (
+        before.static_agents != after.static_agents
+        or collect_registry_tls(before) != collect_registry_tls(after)
+        or derive_space_rules(before) != derive_space_rules(after)
+    )
+
+
+def is_metrics_actor_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:
+    """Return whether the actor that serves the metrics must be replaced."""
+    return None not in {before.metrics, after.metrics} and (before.metrics != after.metrics or has_new_certificates)
+
+
+def is_api_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
+    """Return whether the actor that serves the API must be replaced."""
+    return before.api is not None and after.api not in {None, before.api}
+
+
+def is_notifier_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:
+    """Return whether the notifier must be replaced."""
+    return bool(before.notify and after.notify) and (before.notify != after.notify or has_new_certificates)
+
+
+def is_keeper_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
+    """Return whether the keeper of etcd must be replaced."""
+    etcd_before, etcd = find_managed_etcd(before), find_managed_etcd(after)
+    return None not in {etcd_before, etcd} and (etcd_before, before.stores) != (etcd, after.stores)

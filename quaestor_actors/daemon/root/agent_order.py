@@ -1,0 +1,59 @@
+"""The part of the root that starts and restarts agents in order, as `core.tree.cluster_agents` decides."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.agent import OpenAgent
+from quaestor_actors.core.agent.state import ReplaceAll
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.tree import cluster_agents
+from quaestor_actors.daemon.root.child_plans import format_supervisor_name
+from quaestor_actors.daemon.root.cluster_stop import ClusterStop
+from quaestor_actors.daemon.root.user_actors import UserActorManager
+
+
+class AgentOrder:
+    """Keeps the last report of each agent, and carries out what follows from it for the others."""
+
+    def __init__(
+        self,
+        owner: TreeActor,
+        spec: ClusterSpec,
+        children: ChildActors,
+        user_actors: UserActorManager,
+        stop: ClusterStop,
+    ) -> None:
+        self._owner = owner
+        self._children = children
+        self._user_actors = user_actors
+        self._stop = stop
+        self.state = cluster_agents.create_cluster_agents(spec)
+
+    def may_start(self, agent: str) -> bool:
+        """Return whether the members of an agent may start."""
+        return self.state.agents[agent].may_start
+
+    def apply_event(self, event: cluster_agents.Event) -> None:
+        """Apply a report or a new specification, and carry out its effects."""
+        self.state, effects = cluster_agents.decide(self.state, event, self._owner.env.clock())
+        for effect in effects:
+            match effect:
+                case cluster_agents.AllowAgentStart():
+                    # A supervisor that is being created gets the same information in its first message.
+                    self._children.send(format_supervisor_name(effect.agent), OpenAgent())
+                case cluster_agents.RestartAgent():
+                    self._owner.log.warning("%s: %s", effect.agent, effect.reason)
+                    if not self._user_actors.restart_actor(effect.agent, effect.reason):
+                        self._children.send(format_supervisor_name(effect.agent), ReplaceAll(reason=effect.reason))
+                case cluster_agents.StopWholeCluster():
+                    self._stop.stop_by_itself(effect.reason, has_failed=effect.is_failure)
+                case _:
+                    assert_never(effect)
+
+    def track_user_actors(self) -> None:
+        """Apply the changes of the user actors, which send no reports of their own."""
+        for report in self._user_actors.build_agent_reports(self.state):
+            self.apply_event(report)

@@ -1,0 +1,80 @@
+"""The part of the root that passes each report of a child to the parts that need it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import assert_never
+
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.agent import AgentChanged
+from quaestor_actors.actors.messages.balancer import BalancerChanged
+from quaestor_actors.actors.messages.hosts import HostsChanged
+from quaestor_actors.actors.messages.keeper import EtcdWaitReported
+from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.actors.messages.registry import RegistryReported
+from quaestor_actors.actors.messages.supervision import PortReported
+from quaestor_actors.core.spec import LOAD_BALANCER, Condition
+from quaestor_actors.core.states import AgentPhase
+from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported
+from quaestor_actors.daemon.root.agent_order import AgentOrder
+from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
+from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.pending_commands import PendingCommands
+from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.view import RootView
+
+
+class ChildReports:
+    """Applies reports to the view and to the order of the agents, and tells the followers what has changed."""
+
+    def __init__(
+        self,
+        children: ChildActors,
+        view: RootView,
+        followers: TreeFollowers,
+        order: AgentOrder,
+        floating_agents: FloatingAgents,
+        commands: PendingCommands,
+        *,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._children = children
+        self._view = view
+        self._followers = followers
+        self._order = order
+        self._floating_agents = floating_agents
+        self._commands = commands
+        self._on_change = on_change
+
+    def on_agent_changed(self, message: AgentChanged) -> None:
+        """Apply the report of an agent's supervisor, unless that has been replaced since."""
+        child = self._children.state.children.get(message.agent)
+        if child is None or child.incarnation != message.incarnation:
+            return
+        self._children.record_sign_of_life(child.carrier)
+        self._commands.acknowledge(message.agent, message.last_command)
+        self._floating_agents.on_agent_report(message)
+        self._followers.notify(self._view.apply_agent_report(message))
+        self._order.apply_event(AgentReported(agent=parse_supervisor_name(message.agent), report=message.report))
+        self._on_change()
+
+    def on_actor_report(
+        self, message: BalancerChanged | RegistryReported | PortReported | HostsChanged | EtcdWaitReported
+    ) -> None:
+        """Apply the report of any other child."""
+        match message:
+            case BalancerChanged():
+                self._followers.notify(self._view.apply_balancer_report(message))
+                reached = frozenset({Condition.STARTED, Condition.SERVING})
+                report = AgentReport(phase=AgentPhase.RUNNING, met_conditions=reached)
+                self._order.apply_event(AgentReported(agent=LOAD_BALANCER, report=report))
+            case RegistryReported():
+                self._followers.notify(self._view.apply_registry_report(message.view))
+            case PortReported():
+                self._followers.notify(self._view.apply_port_report(message))
+            case HostsChanged():
+                self._followers.notify(TreeChanged(hosts=message.hosts))
+            case EtcdWaitReported():
+                self._followers.notify(self._view.set_etcd_wait_reason(message.reason))
+            case _:
+                assert_never(message)

@@ -1,0 +1,73 @@
+"""The part of the root that stops the cluster: for the launcher, for an operator, or because an agent has ended."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.launcher import ClusterEnding
+from quaestor_actors.actors.messages.operator import EndReply, EndRequest
+from quaestor_actors.actors.messages.supervision import ActorStopped
+from quaestor_actors.core.states import ClusterPhase
+from quaestor_actors.daemon.root.child_plans import ChildPlans
+from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.updates import TreeFollowers
+
+
+class ClusterStop:
+    """Announces the stop, stops the children, and ends the root after them."""
+
+    def __init__(
+        self,
+        owner: TreeActor,
+        plans: ChildPlans,
+        children: ChildActors,
+        followers: TreeFollowers,
+        events: RootEventRecorder,
+        floating_agents: FloatingAgents,
+        *,
+        end_all_members: Callable[[], None],
+    ) -> None:
+        """`end_all_members` makes the stop end those members, too, that are configured to outlive the cluster."""
+        self._owner = owner
+        self._plans = plans
+        self._children = children
+        self._followers = followers
+        self._events = events
+        self._floating_agents = floating_agents
+        self._end_all_members = end_all_members
+
+    def stop_on_request(self, request: EndRequest) -> EndReply:
+        """Stop everything as an operator asks for it. A second request alone changes nothing."""
+        if self._children.state.is_stopping and not request.with_members and not request.force:
+            return EndReply(request_id=request.request_id)
+        how = "killing members at once" if request.force else "stopping"
+        reason = f"asked by `quaestor down`: {how}{', with all members' if request.with_members else ''}"
+        self._followers.launcher.send(
+            ClusterEnding(reason=reason, has_failed=False, with_members=request.with_members, force=request.force)
+        )
+        if request.with_members:
+            self._end_all_members()
+        self.stop_children(reason, force=request.force)
+        return EndReply(request_id=request.request_id)
+
+    def stop_by_itself(self, reason: str, *, has_failed: bool) -> None:
+        """Stop everything, because an essential agent has given up or the significant ones are done."""
+        self._owner.log.warning("the cluster stops: %s", reason)
+        self._followers.launcher.send(ClusterEnding(reason=reason, has_failed=has_failed))
+        self.stop_children(reason, force=False, has_failed=has_failed)
+
+    def stop_children(self, reason: str, *, force: bool, has_failed: bool = False) -> None:
+        """Stop every child, in order. The launcher knows of the stop already."""
+        self._events.record_cluster_phase(ClusterPhase.STOPPING.value, reason)
+        self._followers.send_to_children(ClusterEnding(reason=reason, has_failed=has_failed))
+        self._floating_agents.leave_cluster()
+        self._children.stop(force=force, with_leftovers=self._plans.find_supervisors_with_leftovers())
+
+    def on_all_stopped(self) -> None:
+        """Tell the launcher that every child has stopped, and end the root."""
+        self._events.record_cluster_phase("stopped", "every actor has stopped")
+        self._followers.launcher.send(ActorStopped(identity=self._owner.identity))
+        self._owner.end()

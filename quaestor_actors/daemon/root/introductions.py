@@ -1,0 +1,105 @@
+"""The part of the root that introduces a child that has just started to the others, and tells it what it has missed."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from thespian.actors import ActorAddress
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.agent import ConfigureAgent, OpenAgent, RegistryAvailable
+from quaestor_actors.actors.messages.prober import ProberAvailable
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, FollowRegistry
+from quaestor_actors.actors.messages.supervision import CarriedAddress
+from quaestor_actors.actors.messages.view import MemberView
+from quaestor_actors.daemon.root.agent_order import AgentOrder
+from quaestor_actors.daemon.root.child_plans import COORDINATOR, PROBER, REGISTRY, ChildPlans, parse_supervisor_name
+from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.pending_commands import PendingCommands
+
+
+class ChildIntroductions:
+    """Connects the agents with the prober and the registry, and the balancers with the registry."""
+
+    def __init__(
+        self,
+        owner: TreeActor,
+        plans: ChildPlans,
+        children: ChildActors,
+        members: Mapping[str, MemberView],
+        order: AgentOrder,
+        floating_agents: FloatingAgents,
+        commands: PendingCommands,
+    ) -> None:
+        """`members` is the root's view of all members, which it keeps current."""
+        self._owner = owner
+        self._plans = plans
+        self._children = children
+        self._members = members
+        self._order = order
+        self._floating_agents = floating_agents
+        self._commands = commands
+        self._registry_epoch = 0
+        """The number of the last introduction or deregistration of an agent, by which the registry orders them."""
+        self._known_to_registry: set[str] = set()
+        """The supervisors that may have sent registrations to the registry."""
+
+    def on_child_ready(self, name: str, address: ActorAddress | CarriedAddress) -> None:
+        """Introduce a child that has just started."""
+        if name == COORDINATOR:
+            self._floating_agents.on_coordinator_ready(address, self._members)
+            return
+        self._connect_prober(name)
+        self._send_missed_changes(name, address)
+        self._connect_registry(name)
+
+    def deregister_removed_agents(self) -> None:
+        """Deregister agents that are gone: their last supervisor may have ended without doing so."""
+        for name in self._known_to_registry - self._children.state.children.keys():
+            self._known_to_registry.discard(name)
+            if (registry := self._children.find_address(REGISTRY)) is not None:
+                self._registry_epoch += 1
+                owner, epoch = parse_supervisor_name(name), self._registry_epoch
+                self._owner.send(registry, AnnounceRegistrations(owner=owner, epoch=epoch, registrations=()))
+
+    def _connect_prober(self, name: str) -> None:
+        """Connect the prober with an agent that has just started, or a new prober with all of them."""
+        if (prober := self._children.find_address(PROBER)) is None:
+            return
+        message = ProberAvailable(prober=prober, incarnation=self._children.state.children[PROBER].incarnation)
+        for supervisor in _select_clients(self._plans.agents, server=PROBER, new_child=name):
+            self._children.send(supervisor, message)
+
+    def _connect_registry(self, name: str) -> None:
+        """Connect the registry with an agent or balancer that has just started, or a new registry with all of them."""
+        if (registry := self._children.find_address(REGISTRY)) is None:
+            return
+        supervisors = _select_clients(self._plans.agents, server=REGISTRY, new_child=name)
+        self._known_to_registry.update(supervisors)
+        for supervisor in self._children.list_addresses(supervisors):
+            self._registry_epoch += 1
+            self._owner.send(supervisor, RegistryAvailable(registry=registry, epoch=self._registry_epoch))
+        balancers = _select_clients(self._plans.balancers, server=REGISTRY, new_child=name)
+        for follower in self._children.list_addresses(balancers):
+            self._owner.send(registry, FollowRegistry(follower=follower))
+
+    def _send_missed_changes(self, name: str, address: ActorAddress | CarriedAddress) -> None:
+        """Send an agent the changes that came while its supervisor was being created."""
+        agent = self._plans.agents.get(name)
+        if agent is None:
+            return
+        if (current := self._plans.build_agent_plan(name)) != self._plans.initial_plans[name]:
+            self._owner.send(address, ConfigureAgent(plan=current))
+        if self._order.may_start(agent.agent_type):
+            self._owner.send(address, OpenAgent())
+        self._floating_agents.send_job_record(agent.agent_type)
+        for command in self._commands.list_commands_to_resend(name, self._members):
+            self._owner.send(address, command)
+
+
+def _select_clients(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
+    """Return the clients that must be connected with a server: all if that is new, else at most the new child."""
+    if new_child == server:
+        return clients
+    return (new_child,) if new_child in clients else ()

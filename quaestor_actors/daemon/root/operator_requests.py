@@ -1,0 +1,157 @@
+"""The part of the root that passes operators' requests on: to the agents, the launcher, or the child that knows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from thespian.actors import ActorAddress
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.agent import CommandMembers, MemberCommand
+from quaestor_actors.actors.messages.balancer import ListLoads, ListXdsClients
+from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, ConfigurationWanted
+from quaestor_actors.actors.messages.hosts import ForwardedRequest, HostsReply, HostsRequest
+from quaestor_actors.actors.messages.launcher import ReloadRequested
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
+from quaestor_actors.actors.messages.operator import (
+    CommandReply,
+    CommandRequest,
+    RegistryRequest,
+    ReloadReply,
+    ReloadRequest,
+    XdsClientsReply,
+    XdsClientsRequest,
+)
+from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
+from quaestor_actors.actors.messages.registry import ListRegistrations
+from quaestor_actors.actors.messages.view import MemberView
+from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER
+from quaestor_actors.core.hosts import selector
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.states import MemberState
+from quaestor_actors.core.wire_message import fill_missing_fields
+from quaestor_actors.daemon.root.child_plans import API, HOSTS, REGISTRY, ChildPlans
+from quaestor_actors.daemon.root.pending_commands import PendingCommands
+from quaestor_actors.daemon.root.updates import UpdateSender
+
+
+class OperatorRequests:
+    """Passes each request to the actor that handles it, and answers in its place if that does not run."""
+
+    def __init__(
+        self,
+        owner: TreeActor,
+        plans: ChildPlans,
+        children: ChildActors,
+        members: Mapping[str, MemberView],
+        launcher: UpdateSender,
+        commands: PendingCommands,
+        directory: Path,
+    ) -> None:
+        """`members` is the root's view of all members, which it keeps current; `directory` is the runtime directory."""
+        self._owner = owner
+        self._plans = plans
+        self._children = children
+        self._members = members
+        self._launcher = launcher
+        self._commands = commands
+        self._directory = directory
+
+    def command_members(self, request: CommandRequest) -> CommandReply:
+        """Send a command to the supervisors of the selected members, unless a selector is unknown."""
+        chosen = selector.select_members(request.selectors, self._members)
+        for name, agent in self._plans.agents.items():
+            members = tuple(m for m in chosen.members if MemberName.parse(m).agent == agent.agent_type)
+            if (
+                not members
+                or chosen.unknown_selectors
+                or (request.command is MemberCommand.RUN_NOW and agent.job is None)
+            ):
+                continue
+            record = dict(request.records).get(agent.agent_type, "")
+            command = CommandMembers(command=request.command, members=members, by=request.by, record=record)
+            # If the agent's supervisor ends before it has carried out the command, its successor gets it.
+            self._children.send(name, self._commands.add(name, command, self._members))
+        return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
+
+    def restart_etcd(self, reason: str) -> None:
+        """Restart this host's etcd for its keeper, with an operator's command."""
+        # An etcd that does not run does the same at its next start, and one that an operator has stopped stays so.
+        member = self._members.get(ETCD_MEMBER)
+        if member is not None and member.pid is not None and member.state != MemberState.STOPPING:
+            by = f"the keeper, as {reason}"
+            self.command_members(
+                CommandRequest(request_id="", command=MemberCommand.RESTART, selectors=(ETCD_MEMBER,), by=by)
+            )
+
+    def forward_to_launcher(self, request: ReloadRequest | ConfigurationRequest, sender: ActorAddress) -> None:
+        """Pass on a request to read the configuration."""
+        if isinstance(request, ReloadRequest):
+            # An earlier version sends fewer fields.
+            fill_missing_fields(request)
+            self._launcher.send(
+                ReloadRequested(step=request.step, by=request.by, entry=request.entry, canary=request.canary)
+            )
+            self._owner.send(sender, ReloadReply(request_id=request.request_id))
+        elif runtime_directory.find_launcher_pid(self._directory) is not None:
+            self._launcher.send(ConfigurationWanted(request=request, reply_to=sender))
+        else:
+            refusal = "its launcher was killed, and reads nothing; start the cluster there again"
+            self._owner.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
+
+    def forward_to_registry(self, request: RegistryRequest, sender: ActorAddress) -> None:
+        """Pass on a request for the registrations."""
+        self._children.send(REGISTRY, ListRegistrations(request_id=request.request_id, reply_to=sender))
+
+    def forward_to_balancers(self, request: LoadsRequest | XdsClientsRequest, sender: ActorAddress) -> None:
+        """Pass on a request for the loads or the xDS clients."""
+        if isinstance(request, LoadsRequest):
+            self._request_loads(request, sender)
+        elif running := self._children.list_addresses(self._plans.balancers):
+            first, *others = running
+            ask = ListXdsClients(
+                request_id=request.request_id, reply_to=sender, about=request.about, remaining_frontends=tuple(others)
+            )
+            self._owner.send(first, ask)
+        else:
+            self._owner.send(sender, XdsClientsReply(request_id=request.request_id, clients=()))
+
+    def _request_loads(self, request: LoadsRequest, sender: ActorAddress) -> None:
+        # A balancer may know thousands of locations on other machines: ask only for those of this host.
+        own = (join_address(each.host, each.port) for each in self._members.values() if each.port)
+        request_id, addresses = request.request_id, request.addresses or tuple(own)
+        # With a shared store, the clients of this host's members may report to the balancer of any host.
+        needs_all_hosts = self._plans.spec.stores and addresses and not request.addresses
+        if needs_all_hosts and (hosts := self._children.find_address(HOSTS)) is not None:
+            self._owner.send(hosts, ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender))
+        elif running := self._children.list_addresses(self._plans.balancers):
+            # All frontends know the same.
+            ask = ListLoads(request_id=request_id, reply_to=sender, addresses=frozenset(addresses))
+            self._owner.send(running[0], ask)
+        else:
+            self._owner.send(sender, LoadsReply(request_id=request_id, loads=(), is_complete=not self._plans.balancers))
+
+    def forward_to_hosts_actor(
+        self, request: HostsRequest | EventsRequest | OutputRequest, sender: ActorAddress
+    ) -> None:
+        """Pass on a request that concerns other hosts, or comes from one."""
+        if (hosts := self._children.find_address(HOSTS)) is not None:
+            self._owner.send(hosts, ForwardedRequest(request=request, reply_to=sender))
+        elif isinstance(request, HostsRequest):
+            self._owner.send(sender, HostsReply(request_id=request.request_id))
+
+    def forward_to_observer(self, request: ObservationRequest | UsageRequest, sender: ActorAddress) -> None:
+        """Pass on a request for what the API's observer has recorded."""
+        if (api := self._children.find_address(API)) is not None:
+            self._owner.send(api, ForwardedRequest(request=request, reply_to=sender))
+        elif isinstance(request, UsageRequest):
+            refusal = f"{self._plans.spec.host} keeps no last hour, because its API does not run"
+            self._owner.send(sender, UsageReply(request_id=request.request_id, refusal=refusal))
+        else:
+            self._owner.send(sender, ObservationReply(request_id=request.request_id))

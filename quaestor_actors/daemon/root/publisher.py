@@ -1,0 +1,68 @@
+"""The part of the root that publishes the state of the tree: as a whole on request, and its changes to followers."""
+
+from __future__ import annotations
+
+from thespian.actors import ActorAddress
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.actors.messages.view import TreeView
+from quaestor_actors.core.tree import silence
+from quaestor_actors.daemon.root.agent_order import AgentOrder
+from quaestor_actors.daemon.root.child_plans import AGENTS, PROBER
+from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.view import RootView
+
+
+class TreePublisher:
+    """Answers status requests, and sends the changes of the view to the followers and the coordinator."""
+
+    def __init__(
+        self,
+        owner: TreeActor,
+        children: ChildActors,
+        view: RootView,
+        followers: TreeFollowers,
+        order: AgentOrder,
+        floating_agents: FloatingAgents,
+    ) -> None:
+        self._owner = owner
+        self._children = children
+        self._view = view
+        self._followers = followers
+        self._order = order
+        self._floating_agents = floating_agents
+        self._status_requests: list[tuple[str, ActorAddress]] = []
+        """The status requests that wait until the supervisors' carrier has answered, or is late."""
+
+    def queue_status_request(self, request: StatusRequest, sender: ActorAddress) -> None:
+        """Make sure that the supervisors and the prober still work before their reports are passed on."""
+        self._status_requests.append((request.request_id, sender))
+        for name in (AGENTS, PROBER):
+            child = self._children.state.children.get(name)
+            if child is not None and silence.is_ping_due(child, self._owner.env.clock()):
+                self._children.check_liveness(name)
+
+    def answer_status_requests(self) -> None:
+        """Answer the queued requests, unless the carrier or the prober has still to answer."""
+        if self._status_requests and not self._view.awaits_answer:
+            requests, self._status_requests, tree = self._status_requests, [], self._build_tree_view()
+            for request_id, sender in requests:
+                self._owner.send(sender, StatusReply(request_id=request_id, tree=tree))
+
+    def add_follower(self, name: str, address: ActorAddress) -> None:
+        """Send a child the whole tree now, and each change from now on."""
+        self._followers.add_child(name, address)
+        self._owner.send(address, StatusReply(request_id="", tree=self._build_tree_view()))
+
+    def publish_changes(self) -> None:
+        """Send what has changed since the last call."""
+        self._followers.notify(self._view.remove_members_without_agent())
+        self._followers.notify(self._view.detect_silent_actors())
+        self._floating_agents.notify_coordinator(self._view.members)
+        self._followers.notify(self._view.collect_changes(self._order.state))
+
+    def _build_tree_view(self) -> TreeView:
+        return self._view.build_tree_view(self._order.state, self._floating_agents.view)

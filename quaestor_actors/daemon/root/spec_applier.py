@@ -1,0 +1,118 @@
+"""The part of the root that puts a specification in force: it creates, configures, replaces and removes children."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import chain
+
+from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.children import ChildActors
+from quaestor_actors.actors.messages.agent import AgentPlan, ConfigureAgent
+from quaestor_actors.actors.messages.registry import STATIC_OWNER, AnnounceRegistrations
+from quaestor_actors.actors.messages.supervision import SetLogLevel
+from quaestor_actors.core.changes.plan import with_all_members_killed
+from quaestor_actors.core.changes.verdict import ConfigurationChange, edit_previous_spec
+from quaestor_actors.core.diagnosis.certificates import list_certificates
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.tree import actor_settings
+from quaestor_actors.core.tree.cluster_agents import ClusterReconfigured
+from quaestor_actors.daemon.root.agent_order import AgentOrder
+from quaestor_actors.daemon.root.child_plans import (
+    API,
+    KEEPER,
+    METRICS,
+    NOTIFIER,
+    REGISTRY,
+    ChildPlans,
+    format_supervisor_name,
+    parse_supervisor_name,
+)
+from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.pending_commands import PendingCommands
+from quaestor_actors.daemon.root.user_actors import UserActorManager
+from quaestor_actors.daemon.root.view import RootView
+
+_REPLACEMENT_REASON = "its configuration changed"
+
+
+class SpecApplier:
+    """Brings the children, and the root's records of them, into line with a specification."""
+
+    def __init__(
+        self,
+        owner: ProcessActor,
+        plans: ChildPlans,
+        children: ChildActors,
+        view: RootView,
+        order: AgentOrder,
+        floating_agents: FloatingAgents,
+        user_actors: UserActorManager,
+        commands: PendingCommands,
+    ) -> None:
+        self._owner = owner
+        self._plans = plans
+        self._changes = plans.changes
+        self._children = children
+        self._view = view
+        self._order = order
+        self._floating_agents = floating_agents
+        self._user_actors = user_actors
+        self._commands = commands
+
+    def apply(self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *, by: str = "") -> None:
+        """Work towards a specification from now on; `by` is the operator who has scaled an agent."""
+        before, balancers_before, actors_before = self._plans.spec, self._plans.balancers, self._plans.user_actors
+        plans_before = {name: self._plans.build_agent_plan(name) for name in self._plans.agents}
+        self._changes.set_desired_spec(desired_spec, change, self._order.state)
+        spec = self._changes.running_spec
+        self._plans.spec = self._floating_agents.apply_grant(spec)
+        self._order.apply_event(ClusterReconfigured(spec=spec))
+        self.update_hold_reasons()
+        self._view.remove_agents(plans_before.keys() - self._plans.agents.keys())
+        self._commands.retain_supervisors(set(self._plans.agents))
+        self._children.reconfigure(self._plans.build_all_plans())
+        self._send_changed_plans(plans_before, by=by)
+        self._user_actors.replace_changed_actors(actors_before)
+        self._replace_outdated_actors(before, spec, balancers_before)
+        self._floating_agents.on_spec_changed(before)
+        if before.log_level != spec.log_level:
+            self._owner.send(self._owner.myAddress, SetLogLevel(level=spec.log_level))
+
+    def end_members_with_cluster(self) -> None:
+        """Make all members end with the cluster, whatever their configuration says."""
+        change = edit_previous_spec(self._changes.change, with_all_members_killed)
+        self.apply(with_all_members_killed(self._changes.desired_spec), change)
+
+    def update_hold_reasons(self) -> set[str]:
+        """Update why agents must wait; return those that have begun or ceased to."""
+        supervisors = chain(self._children.state.children, self._plans.agents)
+        return self._changes.update_hold_reasons(self._order.state, map(parse_supervisor_name, supervisors))
+
+    def send_plan(self, plan: AgentPlan, *, by: str = "") -> None:
+        """Send an agent its plan. A supervisor that is being created gets it when it has started."""
+        self._children.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, by=by))
+        self._floating_agents.send_job_record(plan.spec.agent_type)
+
+    def _send_changed_plans(self, before: Mapping[str, AgentPlan], *, by: str) -> None:
+        for name in before.keys() & self._plans.agents.keys():
+            if (after := self._plans.build_agent_plan(name)) != before[name]:
+                self.send_plan(after, by=by)
+
+    def _replace_outdated_actors(self, before: ClusterSpec, spec: ClusterSpec, balancers_before: list[str]) -> None:
+        if actor_settings.is_balancer_outdated(before, spec):
+            for name in set(balancers_before) & set(self._plans.balancers):
+                self._children.replace(name, _REPLACEMENT_REASON)
+        if actor_settings.is_registry_outdated(before, spec):
+            self._children.replace(REGISTRY, _REPLACEMENT_REASON)
+        elif before.static_agents != spec.static_agents:
+            static = actor_settings.list_static_registrations(spec)
+            self._children.send(REGISTRY, AnnounceRegistrations(owner=STATIC_OWNER, epoch=0, registrations=static))
+        has_new_certificates = list_certificates(before) != list_certificates(spec)
+        if actor_settings.is_metrics_actor_outdated(before, spec, has_new_certificates=has_new_certificates):
+            self._children.replace(METRICS, _REPLACEMENT_REASON)
+        if actor_settings.is_api_outdated(before, spec):
+            self._children.replace(API, _REPLACEMENT_REASON)
+        if actor_settings.is_notifier_outdated(before, spec, has_new_certificates=has_new_certificates):
+            self._children.replace(NOTIFIER, _REPLACEMENT_REASON)
+        if actor_settings.is_keeper_outdated(before, spec):
+            self._children.replace(KEEPER, _REPLACEMENT_REASON)
