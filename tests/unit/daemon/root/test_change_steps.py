@@ -86,7 +86,7 @@ def test__new_floating_agent__has_a_trial_on_the_coordinator(start):
     assert changes.verdict is None
     tree.processes.exit(tree.member("Cron/1"), 3)
     tree.pass_time(1.0)
-    assert changes.verdict.fault.startswith("Cron/1: ")
+    assert changes.verdict.error.startswith("Cron/1: ")
 
 
 def test__migration_of_a_change__cannot_be_scaled_away(tree):
