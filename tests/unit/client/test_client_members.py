@@ -65,12 +65,12 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
     broken = field.workers[0]
     broken.fails_with = grpc.StatusCode.INTERNAL
     channel, other = connect(field.addresses), connect(field.addresses)
-    choice = other.balancers.watches.find("Worker").choice
+    choice = other.balancers.watches.get_or_create("Worker").choice
 
     def is_ejected_by_the_balancer():
         channel.try_call()
-        other.balancers.watches.find("Worker").use(time.monotonic())
-        return any(member.share == 0 for member in choice.listed)
+        other.balancers.watches.get_or_create("Worker").use(time.monotonic())
+        return any(member.share == 0 for member in choice.listed_members)
 
     wait_until(is_ejected_by_the_balancer, what="the ejection")
     assert [other.try_call() for _ in range(100)].count(None) <= 5
@@ -88,7 +88,7 @@ def test__errors_of_callers_and_of_all_members__eject_none(make_field, connect):
         worker.fails_with = grpc.StatusCode.INTERNAL
     for _ in range(150):
         channel.try_call()
-    assert all(member.share is None for member in channel.balancers.watches.find("Worker").choice.listed)
+    assert all(member.share is None for member in channel.balancers.watches.get_or_create("Worker").choice.listed_members)
     assert min(len(worker.requests) for worker in field.workers) >= 40
 
 

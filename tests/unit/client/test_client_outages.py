@@ -54,7 +54,7 @@ def test__followed_balancer_ends__another_one_tells_of_new_locations(make_field,
     field = make_field(workers=1, balancers=2, is_stock=True)
     channel = connect(field.addresses)
     channel.call()
-    watch = channel.balancers.watches.find("Worker")
+    watch = channel.balancers.watches.get_or_create("Worker")
     field.balancers.pop(
         wait_until(lambda: watch._last_balancer is not None and [watch._last_balancer], what="a balancer")[0]
     ).kill()
@@ -72,7 +72,7 @@ def test__wait_for_ready__waits_for_a_balancer_and_then_for_a_location(make_fiel
         channel.call(timeout=0.3, wait_for_ready=True)
     waiting = channel.start(b"a", wait_for_ready=True)
     field.start_balancer(port=port)
-    wait_until(lambda: channel.balancers.watches.find("Worker").state.name == "CURRENT", what="the balancer")
+    wait_until(lambda: channel.balancers.watches.get_or_create("Worker").state.name == "CURRENT", what="the balancer")
     with pytest.raises(NotReadyError, match="no healthy location") as caught:
         channel.call(timeout=1, wait_for_ready=True)
     assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED

@@ -47,7 +47,7 @@ def test__member_that_is_given_up__is_told_until_it_is_well(start: Start) -> Non
     tree.pass_time(20.0)
     assert len(people.heard) == 1
     tree.pass_time(20.0)
-    assert people.heard[1:] == ["resolve: over after 49 s: Worker/1 was given up"]
+    assert people.heard[1:] == ["resolve: over after 49.5 s: Worker/1 was given up"]
     assert people.messages[1].id == message.id
     assert people.is_written == [True, True]
 

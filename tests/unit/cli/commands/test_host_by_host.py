@@ -71,7 +71,7 @@ class World:
         request = ConfigurationRequest(request_id="", by="ann")
         host_by_host.run_rollout(
             host_rollout.begin_host_rollout(Path("shop"), hosts, request),
-            host_by_host.ChangeOptions(**{"verb": "apply", "yes": True, **options}),
+            host_by_host.ChangeOptions(**{"command_name": "apply", "skips_confirmation": True, **options}),
         )
 
 
