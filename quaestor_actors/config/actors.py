@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.agent_hosts import resolve_host_names
 from quaestor_actors.config.keys.filling import build_spec
@@ -19,6 +19,7 @@ from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import list_missing_capabilities, select_actor_hosts
 from quaestor_actors.util import running_code
 from quaestor_actors.util.directory_names import find_release, resolve_release_directory
+from quaestor_actors.util.json_types import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -230,7 +231,7 @@ def _test_import_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport
     return tuple(answer.get("requires", ()))
 
 
-def _read_actor_settings(entry: KeyEntry | None, report: ConfigReport) -> dict[str, Any]:
+def _read_actor_settings(entry: KeyEntry | None, report: ConfigReport) -> JsonObject:
     if entry is None:
         return {}
     found = read_plain_data(entry.node, entry.value_place.path, report)

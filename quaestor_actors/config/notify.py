@@ -6,7 +6,7 @@ import re
 import shlex
 from difflib import get_close_matches
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
 from quaestor_actors.config.checks.process import ExecutableNotUsableError, find_executable
@@ -125,7 +125,7 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
             inner.place.with_path(inner.format_key_path("url")), "missing; write the address that gets the messages"
         )
     body = inner.entries.get("body")
-    data: Any = None if body is None else read_plain_data(body.node, body.value_place.path, report)
+    data = None if body is None else read_plain_data(body.node, body.value_place.path, report)
     keys = inner.keys
     for key, value in (("url", keys.url), ("headers", keys.headers), ("body", data)):
         for text in iter_strings(value):

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import yaml
 
 from quaestor_actors.config.keys.entries import join_key_path
 from quaestor_actors.config.yaml.report import locate_node
 from quaestor_actors.config.yaml.values import describe_node, parse_scalar
+from quaestor_actors.util.json_types import Json
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Any:
+def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Json:
     """Return a node as plain data, with real lists; report repeated names, and what JSON cannot hold."""
     if isinstance(node, yaml.SequenceNode):
         return [read_plain_data(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
@@ -24,7 +25,7 @@ def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Any:
         if isinstance(value, float) and not math.isfinite(value):
             report.add_error(locate_node(node, path), f"expected a finite number, found {describe_node(node)}")
         return value
-    found: dict[str, Any] = {}
+    found: dict[str, Json] = {}
     for key, value in node.value:
         if not isinstance(key, yaml.ScalarNode):
             report.add_error(locate_node(key, path), "expected text as the key")
