@@ -22,6 +22,7 @@ from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.configuration import ConfigurationCopy
 from quaestor_actors.chaos.plan import ConfigVariant, Fault, FaultNotPossibleError, FaultTarget, PlannedFault
 from quaestor_actors.chaos.processes import ObservedProcess
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.util import ports
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -184,7 +185,7 @@ def set_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Remove the cluster's runtime directory, or that of all clusters, as happens at the end of a login."""
+    """Remove the cluster's runtime directory, or that of all clusters, as happens at the end of a login session."""
     directory = cluster.runtime_root if action.index % 2 else cluster.runtime_root / cluster.name
     give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while directory.exists() and time.monotonic() < give_up_at:
@@ -198,7 +199,7 @@ def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> Inj
 def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Kill a member and listen on its port. Its supervisor is suspended meanwhile, as it would be faster."""
     member = cluster.find_process(FaultTarget.MEMBER, action.index)
-    supervisor = cluster.scan_processes().find_actor_process(f"agent/{member.name.rpartition('/')[0]}")
+    supervisor = cluster.scan_processes().find_actor_process(f"agent/{MemberName.parse(member.name).agent}")
     if member.port is None or supervisor is None:
         raise FaultNotPossibleError(f"{member} has no port, or no supervisor now")
     if not any(member.port in agent.ports for agent in cluster.config_copy.spec.agents):

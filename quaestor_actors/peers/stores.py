@@ -14,6 +14,7 @@ from pathlib import Path
 from quaestor_actors.adapters.records import store_access, store_file
 from quaestor_actors.adapters.records.store_file import ClusterHost, ClusterStores
 from quaestor_actors.core.location import UNIX_SCHEME, Location, join_address
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses, JoinRequest, UnusableMessageError
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
@@ -201,7 +202,7 @@ def find_cluster_host(environment_tag: str) -> ClusterHost | None:
 def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
     """Return the services to register for a member: those that its agent in a cluster does not register."""
     cluster = _try_read_cluster(request.environment_tag)
-    agent = parse_member_name(request.environment_tag).rpartition("/")[0]
+    agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
     return tuple(each for each in request.services if each.service_name not in registered)
 

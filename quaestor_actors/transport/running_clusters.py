@@ -187,12 +187,12 @@ def _list_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
 def find_orphans_under(base: Path) -> dict[str, dict[int, str]]:
     """Return the members that run without their cluster, by its name and their pids, in the order of their names."""
     # Not needed to find a running cluster.
-    from quaestor_actors.adapters.members import environment_tags as member_marks  # noqa: PLC0415 - see above
+    from quaestor_actors.adapters.members import environment_tags  # noqa: PLC0415 - see above
     from quaestor_actors.core.hosts.selector import build_member_sort_key  # noqa: PLC0415 - see above
     from quaestor_actors.core.member.process_tags import parse_agent_and_member  # noqa: PLC0415 - see above
 
     found: dict[str, dict[int, str]] = {}
-    for process, tag in member_marks.find_tagged_members(f"{base}/").items():
+    for process, tag in environment_tags.find_tagged_members(f"{base}/").items():
         cluster, _, of_member = tag.partition("/agents/")
         found.setdefault(cluster, {})[process.pid] = parse_agent_and_member(of_member)[1]
     return {

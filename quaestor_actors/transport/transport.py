@@ -126,7 +126,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         super().abort_run(drain)
 
     def serializer(self, intent: Any) -> bytes:
-        """Return a message as it goes on the wire: pickled, sealed for its destination, framed."""
+        """Return a message as it is sent: pickled, sealed for its destination, framed."""
         is_for_other_host = (
             bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_host
         )

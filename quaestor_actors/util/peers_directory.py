@@ -14,7 +14,7 @@ def find_peers_directory(environ: Mapping[str, str]) -> str:
     """Return the directory of this user's peers daemon, which may not exist yet.
 
     It is QUAESTOR_PEERS_DIR if that is set, and otherwise among the files of this user that survive a reboot. It does
-    not depend on a login, so services, cron and terminals all find the same daemon.
+    not depend on a login session, so services, cron and terminals all find the same daemon.
     """
     if chosen := environ.get(DIRECTORY_VARIABLE):
         return os.path.abspath(chosen)  # noqa: PTH100 - services do not need pathlib

@@ -1,47 +1,34 @@
-"""Help, messages and the manual use the same word for the same thing."""
+"""Help, messages, the manual and the source use the same word for the same thing. vocabulary/ has the rules."""
 
 from __future__ import annotations
 
-import ast
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
+from repo.packaging.public_names import read_released
+from repo.vocabulary.checks import (
+    VERBS,
+    Violation,
+    find_functions_without_verb,
+    find_retired_names,
+    find_retired_words,
+    find_shared_class_names,
+    find_split_member_names,
+    find_state_literals,
+)
+from repo.vocabulary.exceptions import PublicNames, find_unused_exceptions, is_covered, list_exceptions
+from repo.vocabulary.parsing import PACKAGE, SourceFile, Text, parse_package
+from repo.vocabulary.retired_words import RETIRED, RETIRED_IN_COMMENTS
 from support.project_files import project_files
 from testbed.cluster import ROOT
 
-RETIRED = {
-    r"(sub)?folders?": "directory",
-    r"state director(y|ies)": "runtime directory",
-    r"processors?": "CPU",
-    r"(?<!segmentation )fault(s|y)?": "error",
-    r"mistakes?": "error",
-    r"authorit(y|ies)|signers?": "CA, or CA certificate",
-    r"taken over|takes? (it|them) over": "adopt",
-    r"polite(ly)?": "stop signal",
-    r"guardians?": "launcher",
-    r"verbs?": "command",
-    r"former(ly)?": "previous",
-    r"(the|its|their) present|at present": "current",
-    r"mend(s|ed|ing)?": "fix",
-    r"(go|goes|going|went) on(?!\? \[y/N\])": "continue",
-    r"(run|runs|ran) on(?=[,.;:]| without| until|$)": "keep running",
-    r"end(s|ed)? with (exit )?(code|\d+)": "exit with",
-    r"ends? (the|a running) cluster|the cluster (ends|has ended)": "stop",
-    r"back-off": "backoff",
-    r"a login(?! session)": "authentication, or credentials",
-}
-"""Patterns of whole words, in any case, and the word to use instead. Words with a second meaning are not here."""
+_NAME_CHECKS = (find_retired_names, find_functions_without_verb, find_shared_class_names)
 
-PACKAGE = ROOT / "quaestor_actors"
-
-_CODE = re.compile(r"`[\w.-]+`|[\w-]+\.(pem|py)\b|no-folder")
-"""Names that stay as they are: a field or a value in backquotes, a file, and a kind of fault of `quaestor chaos`."""
-
-_NAMES = re.compile(r"`[\w./-]+`|`FAULTS=`|--faults|\binjects? faults|every fault")
+_NAMES = re.compile(r"`[\w./-]+`|`FAULTS=`|--faults|\binjects? faults|(?<=every\s)fault")
 """In the manual also: paths, options, and injected faults."""
 
 _NO_PROSE = {
@@ -53,62 +40,26 @@ _NO_PROSE = {
 """String literals that may have a retired word, and what they are."""
 
 
-class Text(NamedTuple):
-    """Something that users read, and where it begins."""
-
-    file: Path
-    line: int
-    text: str
+def assert_none(violations: Iterable[Violation]) -> None:
+    lines = dict.fromkeys(map(str, violations))
+    assert not lines, "\n".join(lines)
 
 
-def complaints(texts: Iterable[Text]) -> list[str]:
-    """Return a line for each retired word: its file and line, and the word to use."""
-    found = []
-    # One search for all patterns spares most texts the search for each.
-    any_of_them = re.compile(rf"\b(?:{'|'.join(RETIRED)})\b", re.IGNORECASE)
-    for file, line, text in texts:
-        prose = _CODE.sub("_", text)
-        # A line may end between two words.
-        one_line = prose.replace("\n", " ")
-        if not any_of_them.search(one_line):
-            continue
-        # Faults are what `quaestor chaos` injects.
-        is_chaos = "chaos" in (file.stem, file.parent.name) or prose.startswith("Inject faults")
-        for pattern, word in RETIRED.items():
-            for match in re.finditer(rf"\b(?:{pattern})\b", one_line, re.IGNORECASE):
-                if not (is_chaos and match[0].lower().startswith("fault")):
-                    at = line + prose.count("\n", 0, match.start())
-                    found.append(f"{file.relative_to(ROOT)}:{at}: {match[0]!r}: write {word!r}")
-    return found
+@cache
+def check_internal_names(check: Callable[[Sequence[SourceFile]], Iterable[Violation]]) -> list[Violation]:
+    """Return the violations of a rule for names, without those by public names."""
+    public = PublicNames(read_released(), parse_package())
+    return [each for each in check(parse_package()) if each not in public]
 
 
-def literals(file: Path, source: str) -> Iterator[Text]:
-    """Yield the help texts of a module, and its string literals that are prose."""
-    nodes = list(ast.walk(ast.parse(source)))
-    helps = {node.body[0] for node in nodes if isinstance(node, ast.FunctionDef) and _is_command(node)}
-    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr) and node not in helps}
-    lines = source.encode().splitlines()
-    for node in nodes:
-        if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
-            # Patterns match what other programs and earlier versions write.
-            is_pattern = lines[node.lineno - 1].startswith(b'r"', node.col_offset)
-            # A single word is a name: a field, a state, an option.
-            if " " in node.value.strip() and not is_pattern and node.value not in _NO_PROSE:
-                yield Text(file, node.lineno, re.sub(r"\n +", "\n", node.value))
-
-
-def _is_command(function: ast.FunctionDef) -> bool:
-    return any(re.match(r"\w+\.(command|group)\b", ast.unparse(each)) for each in function.decorator_list)
-
-
-def descriptions(file: Path) -> Iterator[Text]:
+def read_descriptions(file: Path) -> Iterator[Text]:
     """Yield the descriptions, summaries and titles of a JSON file with one key on each line."""
     for number, line in enumerate(file.read_text(encoding="utf-8").splitlines(), 1):
         if found := re.fullmatch(r'\s*"(?:description|summary|title)": (".*"),?', line):
             yield Text(file, number, json.loads(found[1]))
 
 
-def quoted(file: Path) -> Iterator[Text]:
+def read_script_strings(file: Path) -> Iterator[Text]:
     """Yield the string literals of a JavaScript file that are prose, without the expressions in them."""
     for number, line in enumerate(file.read_text(encoding="utf-8").splitlines(), 1):
         if not line.lstrip().startswith(("//", "/*", "*")):
@@ -120,52 +71,66 @@ def quoted(file: Path) -> Iterator[Text]:
 
 
 def test__help_and_messages__have_no_retired_word() -> None:
-    files = sorted(PACKAGE.rglob("*.py"))
-    texts = [text for file in files for text in literals(file, file.read_text(encoding="utf-8"))]
+    texts = [text for source in parse_package() for text in source.strings if text.text not in _NO_PROSE]
     assert len(texts) > 1000
-    assert not (found := complaints(texts)), "\n".join(found)
+    assert_none(find_retired_words(texts, RETIRED))
 
 
 def test__manual__has_no_retired_word() -> None:
     files = [ROOT / name for name in project_files(untracked=True) if name.endswith(".md")]
     assert len(files) > 50
     texts = [Text(file, 1, _NAMES.sub("_", file.read_text(encoding="utf-8"))) for file in files]
-    assert not (found := complaints(texts)), "\n".join(found)
+    assert_none(find_retired_words(texts, RETIRED))
 
 
 def test__web_page__has_no_retired_word() -> None:
     page = PACKAGE / "web" / "page"
-    texts = [text for file in sorted(page.glob("*.js")) for text in quoted(file)]
+    texts = [text for file in sorted(page.glob("*.js")) for text in read_script_strings(file)]
     assert len(texts) > 50
     texts.append(Text(page / "index.html", 1, (page / "index.html").read_text(encoding="utf-8")))
-    assert not (found := complaints(texts)), "\n".join(found)
+    assert_none(find_retired_words(texts, RETIRED))
 
 
 def test__schemas__have_no_retired_word() -> None:
     files = [*sorted((ROOT / "docs" / "schemas").glob("*.json")), PACKAGE / "web" / "api" / "openapi.json"]
-    texts = [text for file in files for text in descriptions(file)]
+    texts = [text for file in files for text in read_descriptions(file)]
     assert len(texts) > 100
-    assert not (found := complaints(texts)), "\n".join(found)
+    assert_none(find_retired_words(texts, RETIRED))
 
 
 def test__sample_configurations__have_no_retired_word() -> None:
     files = sorted((*(ROOT / "conf").glob("*.yml"), *(ROOT / "examples").rglob("*.yml")))
     assert files
-    assert not (found := complaints(Text(file, 1, file.read_text(encoding="utf-8")) for file in files)), "\n".join(
-        found
-    )
+    assert_none(find_retired_words((Text(file, 1, file.read_text(encoding="utf-8")) for file in files), RETIRED))
 
 
-@pytest.mark.parametrize(
-    ("source", "expected"),
-    [
-        ('x = 1\nsay(f"there is no folder {x}")', ["2: 'folder': write 'directory'"]),
-        ('@click.command\ndef a():\n    """Do it.\n\n    It has a Verb.\n    """', ["5: 'Verb': write 'command'"]),
-        ('say("it has faults")', ["1: 'faults': write 'error'"]),
-        ('def a():\n    """Return the folder."""', []),
-        ('a = {"former": r"no folder", "b": "a segmentation fault", "c": "it runs on a2"}', []),
-    ],
-)
-def test__check__finds_retired_words_only_in_what_users_read(source: str, expected: list[str]) -> None:
-    found = complaints(literals(PACKAGE / "a.py", source))
-    assert found == [f"quaestor_actors/a.py:{each}" for each in expected]
+def test__docstrings_and_comments__have_no_retired_word() -> None:
+    texts = [text for source in parse_package() for text in source.comments]
+    assert len(texts) > 5000
+    assert {text.file.suffix for text in texts} == {".py", ".js"}
+    assert_none(find_retired_words(texts, RETIRED_IN_COMMENTS))
+
+
+@pytest.mark.parametrize("check", _NAME_CHECKS)
+def test__names__follow_the_rule__or_are_exceptions(check) -> None:
+    exceptions = list_exceptions()
+    assert_none(each for each in check_internal_names(check) if not any(is_covered(each, name) for name in exceptions))
+
+
+def test__exceptions__are_all_needed__and_listed_once() -> None:
+    exceptions = list_exceptions()
+    violations = [each for check in _NAME_CHECKS for each in check_internal_names(check)]
+    assert find_unused_exceptions(exceptions, violations) == []
+    assert len(set(exceptions)) == len(exceptions)
+
+
+def test__verbs__are_sorted__and_listed_once() -> None:
+    assert sorted(set(VERBS)) == VERBS
+
+
+def test__states__are_never_compared_with_literals() -> None:
+    assert_none(find_state_literals(parse_package()))
+
+
+def test__names_of_members__are_split_only_by_their_type() -> None:
+    assert_none(find_split_member_names(parse_package()))

@@ -1,4 +1,4 @@
-"""Finds the addresses beyond loopback at which a running etcd answers a client without a certificate or a login."""
+"""Finds the addresses beyond loopback at which a running etcd answers a client without a certificate or password."""
 
 from __future__ import annotations
 

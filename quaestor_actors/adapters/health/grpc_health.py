@@ -164,7 +164,7 @@ class ServiceHealth:
     detail: str
     """The reason for `health`, for users."""
     is_unknown: bool = False
-    """Whether the server answers, but reports no health: it has no such service, or requires a login."""
+    """Whether the server answers, but reports no health: it has no such service, or requires credentials."""
     has_failed: bool = False
     """Whether the answer makes no sense: it may come from a web server, which speaks HTTP/2, too."""
 

@@ -235,7 +235,7 @@ def _select_inherited_variables(spec: LaunchSpec, environment: Mapping[str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UserAccount:
-    """A user of this machine, with everything that a login as that user would bring."""
+    """A user of this machine, with everything that a login session of that user would have."""
 
     name: str
     uid: int

@@ -92,7 +92,7 @@ def find_base_directory(environ: Mapping[str, str]) -> Path:
 
     It is QUAESTOR_RUNTIME_DIR if that is set. Otherwise root has /run/quaestor, and other users have `quaestor` below
     XDG_RUNTIME_DIR or a directory of their own below the temporary directory. Root's does not depend on
-    XDG_RUNTIME_DIR: a login has that variable and a service has not, and both must find the same clusters.
+    XDG_RUNTIME_DIR: a login session has that variable and a service has not, and both must find the same clusters.
     """
     if chosen := environ.get("QUAESTOR_RUNTIME_DIR"):
         return Path(chosen)
@@ -110,7 +110,7 @@ def _build_temp_base_directory() -> Path:
 def list_other_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
     """Return other default directories in which clusters of this user may be.
 
-    A login has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.
+    A login session has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.
     """
     if environ.get("QUAESTOR_RUNTIME_DIR") or os.geteuid() == 0:
         return ()

@@ -74,7 +74,7 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     from quaestor_actors.cli.doctor.peers import check_peers
 
     base = runtime_directory.find_base_directory(os.environ)
-    # Clusters of a login, and those that cron or `su` have started, are in different directories.
+    # Clusters of a login session, and those that cron or `su` have started, are in different directories.
     others = [
         each for each in runtime_directory.list_other_base_directories(os.environ) if os.access(each, os.R_OK | os.X_OK)
     ]

@@ -18,6 +18,7 @@ from itertools import takewhile
 
 from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.core.hosts.selector import ALL_HOSTS, ALL_SELECTORS, qualify_with_host, split_selector
+from quaestor_actors.core.member_name import MemberName
 
 MIN_TOKEN_LENGTH = 20
 """The minimum length of a token, in characters. A shorter one can be guessed."""
@@ -157,8 +158,8 @@ def may_select(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_a
     name = split_selector(selector, hosts)[0].lower()
     if name in ALL_SELECTORS:
         return may_be_all
-    agent, slash, number = name.partition("/")
-    return agent in map(str.lower, token.agents) and (not slash or number == "*" or number.isdecimal())
+    agent, suffix = MemberName.parse(name) if "/" in name else (name, "*")
+    return agent in map(str.lower, token.agents) and "/" not in agent and (suffix == "*" or suffix.isdecimal())
 
 
 def narrow_selectors(

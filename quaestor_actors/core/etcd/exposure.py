@@ -65,7 +65,7 @@ def find_open_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[
     if "config-file" in flags:
         # Then etcd ignores all other flags.
         return ()
-    # A login protects only the port for clients.
+    # Authentication protects only the port for clients.
     clients = () if has_login else ("listen-client-urls", "listen-client-http-urls")
     found = [url for flag in clients for url in _find_unprotected_urls(flags, flag, prefix="")]
     found += _find_unprotected_urls(flags, "listen-peer-urls", prefix="peer-")

@@ -154,7 +154,7 @@ def _merge_carried_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path
     }
     included = {name: content for name, content in carried if normalize_file_name(name) not in _TRANSFERABLE_FILES}
     there = {normalize_file_name(file.name): file for file in reversed(own) if file.exists()}
-    invalid_names = [name for name in included if name.startswith("/") or {"", ".", ".."} & {*name.split("/")}]
+    invalid_names = [path for path in included if path.startswith("/") or {"", ".", ".."} & {*path.split("/")}]
     if invalid_names or normalize_file_name(own[0].name) not in _TRANSFERABLE_FILES:
         raise OperationError(_describe_unsupported_file((*invalid_names, own[0].name)[0]))
     places = {

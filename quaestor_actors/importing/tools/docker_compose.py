@@ -204,7 +204,7 @@ def _find_host_path(path: str, mounts: Mapping[str, str]) -> str | None:
 
 
 def _map_paths_to_host(words: Sequence[str], mounts: Mapping[str, str]) -> list[str]:
-    """Return a command whose paths lead to the mounted folders: `/app/x` and `--config=/app/x`."""
+    """Return a command whose paths lead to the mounted directories: `/app/x` and `--config=/app/x`."""
     return [
         re.sub(r"(?:^|(?<==))/[\w./-]+$", lambda path: _find_host_path(path[0], mounts) or path[0], word)
         for word in words

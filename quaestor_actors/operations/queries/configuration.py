@@ -184,10 +184,10 @@ def read_like_launcher(
         cluster: its name, needed if several run.
     """
     from quaestor_actors.adapters.records.launchers import adopt_process_environment, find_launched_cluster
-    from quaestor_actors.adapters.records.launchers import find_config_directory as folder_of
+    from quaestor_actors.adapters.records.launchers import find_config_directory as find_launch_directory
 
     if directory is None and not _has_configuration(find_current_directory()):
-        directory = folder_of(os.environ, cluster)
+        directory = find_launch_directory(os.environ, cluster)
     here: ConfigurationReading | ConfigError
     name: str | None
     try:

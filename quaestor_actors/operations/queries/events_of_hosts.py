@@ -12,6 +12,7 @@ from quaestor_actors.adapters.records.event_log import ClusterEvents, filter_eve
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
 from quaestor_actors.core.hosts.selector import ALL_SELECTORS, expand_selectors
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.group_events import GroupEvents
@@ -94,7 +95,7 @@ class ClusterEventReader:
     def _suggest_names(self) -> Iterator[str]:
         """Yield a suggestion for each selected name that has no events."""
         for name in dict.fromkeys(
-            name.partition("/")[0] for names in self._selectors_by_host.values() for name in names
+            MemberName.parse(name).agent or name for names in self._selectors_by_host.values() for name in names
         ):
             if self._agents and name not in self._agents:
                 near = find_nearest_name(name, self._agents)

@@ -88,7 +88,9 @@ def test__errors_of_callers_and_of_all_members__eject_none(make_field, connect):
         worker.fails_with = grpc.StatusCode.INTERNAL
     for _ in range(150):
         channel.try_call()
-    assert all(member.share is None for member in channel.balancers.watches.get_or_create("Worker").choice.listed_members)
+    assert all(
+        member.share is None for member in channel.balancers.watches.get_or_create("Worker").choice.listed_members
+    )
     assert min(len(worker.requests) for worker in field.workers) >= 40
 
 
