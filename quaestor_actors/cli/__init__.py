@@ -1,5 +1,1 @@
-"""The `quaestor` command.
-
-Imports go only down: `main`, `commands`, `launcher`, then `findings` and `goals`, `asking`, `drawing`, and the small
-modules here.
-"""
+"""The `quaestor` command: its options, its commands, and their terminal."""

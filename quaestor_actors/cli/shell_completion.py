@@ -63,14 +63,14 @@ def complete_group_names(_context: click.Context, _parameter: click.Parameter, i
 
 def complete_peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the members that can lead the group on the command line next."""
-    from quaestor_actors.operations.views.peers import ROLE_FOLLOWS
+    from quaestor_actors.cluster.snapshot_states import PeerRole
 
     return [
         peer.identifier
         for group in _fetch_groups_quietly()
         if group.group == context.params.get("group")
         for peer in group.peers
-        if peer.role == ROLE_FOLLOWS and peer.identifier.startswith(incomplete)
+        if peer.role == PeerRole.FOLLOWS and peer.identifier.startswith(incomplete)
     ]
 
 

@@ -149,6 +149,7 @@ class ClusterPhase(StrEnum):
 
     RUNNING = "running"
     STOPPING = "stopping"
+    STOPPED = "stopped"
 
 
 class PlanVerb(StrEnum):

@@ -11,8 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
-from quaestor_actors.core.changes.scaling import MAX_MEMBERS
-from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
+from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, MAX_MEMBERS
 from quaestor_actors.importing.references import NoCounterpartError
 
 _NUMBER_PATTERN: Final = r"(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20})"

@@ -41,6 +41,7 @@ from quaestor_actors.core.peers.session_state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.revision_offset import to_revision
+from quaestor_actors.core.states import GroupEventState
 from quaestor_actors.core.store import Delete, HasRevision, Operation, Put, StoreDeniedError, StoreError
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
@@ -540,12 +541,24 @@ class GroupSession:
         if effect.is_initial_snapshot or all(local.group != name for local in self.state.local_members.values()):
             return
         events = [
-            _build_event(f"{name}/{peer.identifier}", None, "joined", f"pid {peer.process.pid}", pid=peer.process.pid)
+            _build_event(
+                f"{name}/{peer.identifier}",
+                None,
+                GroupEventState.JOINED.value,
+                f"pid {peer.process.pid}",
+                pid=peer.process.pid,
+            )
             for peer in change.changed_peers
             if peer.boot == self.rules.boot and peer.identifier in change.joined_identifiers
         ]
         events += [
-            _build_event(f"{name}/{peer.identifier}", "joined", "gone", why, pid=peer.process.pid)
+            _build_event(
+                f"{name}/{peer.identifier}",
+                GroupEventState.JOINED.value,
+                GroupEventState.GONE.value,
+                why,
+                pid=peer.process.pid,
+            )
             for peer, why in change.departed_peers
             if peer.boot == self.rules.boot
         ]

@@ -25,6 +25,7 @@ from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
+from quaestor_actors.core.states import LocationEventState
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.balancer.xds_clients import XdsClientReporter
@@ -172,11 +173,13 @@ class BalancerActor(ProcessActor):
                 case BaseException():
                     raise notice
                 case LocationOffered(registration=registration):
-                    updates.append(_build_location_view(registration, "offered", "handed out to clients"))
+                    updates.append(
+                        _build_location_view(registration, LocationEventState.OFFERED.value, "handed out to clients")
+                    )
                 case LocationWithheld(registration=registration, reason=reason):
-                    updates.append(_build_location_view(registration, "withheld", reason))
+                    updates.append(_build_location_view(registration, LocationEventState.WITHHELD.value, reason))
                 case LocationEjected(registration=registration, reason=reason):
-                    updates.append(_build_location_view(registration, "ejected", reason))
+                    updates.append(_build_location_view(registration, LocationEventState.EJECTED.value, reason))
                 case LocationRestored(registration=registration):
                     updates.append(
                         _build_location_view(registration, "restored", "it has its full share of the calls again")

@@ -12,6 +12,7 @@ from quaestor_actors.actors.messages.balancer import ListXdsClients
 from quaestor_actors.actors.messages.view import LocationView, RejectionView, XdsClientView
 from quaestor_actors.adapters.balancing.balancer import BalancerServer
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
+from quaestor_actors.core.states import LocationEventState
 from quaestor_actors.core.xds.clients import Rejection, XdsClient, XdsRejected
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.core.xds.new_rejections import KnownRejections, NewRejection, select_new_rejections
@@ -104,7 +105,7 @@ def _build_rejection_update(update: NewRejection) -> LocationView:
     return LocationView(
         service=rejection.resource or "xDS",
         address=f"client {client.address}",
-        state="rejected",
+        state=LocationEventState.REJECTED.value,
         detail=f"the {rejection.kind}: {rejection.reason} "
         f"({node}{client.user_agent} {client.user_agent_version}{others})",
     )

@@ -22,9 +22,8 @@ from quaestor_actors.cli.new_configuration import (
     format_config_option,
 )
 from quaestor_actors.core.agent.known_programs import recognise_command
-from quaestor_actors.core.changes.scaling import MAX_MEMBERS
 from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
-from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, WORKER
+from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.starter import StarterConfig, render_starter_config
 from quaestor_actors.util.directory_names import find_current_directory

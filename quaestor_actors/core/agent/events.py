@@ -8,7 +8,7 @@ from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import SupervisedMember
-from quaestor_actors.core.states import AgentPhase, MemberState
+from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState
 
 
 def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
@@ -24,7 +24,14 @@ def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: 
         if name in after.members and _has_changed(before.successors.get(name), other)
     ]
     events += [
-        Event(at=at, kind=EventKind.MEMBER, subject=name, before=member.state.value, after="gone", reason=member.reason)
+        Event(
+            at=at,
+            kind=EventKind.MEMBER,
+            subject=name,
+            before=member.state.value,
+            after=DisplayState.GONE.value,
+            reason=member.reason,
+        )
         for name, member in before.members.items()
         if name not in after.members
     ]

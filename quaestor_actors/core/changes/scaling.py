@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
+from quaestor_actors.core.spec import KEY_VALUE_STORE, MAX_MEMBERS, AgentSpec, ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
 
-MAX_MEMBERS = 10_000
-"""The largest number of members of one agent on one host."""
 _MAX_LISTED_PORTS = 8
 """The largest number of ports that an error message lists one by one."""
 

@@ -68,6 +68,6 @@ class ClusterStop:
 
     def on_all_stopped(self) -> None:
         """Tell the launcher that every child has stopped, and end the root."""
-        self._events.record_cluster_phase("stopped", "every actor has stopped")
+        self._events.record_cluster_phase(ClusterPhase.STOPPED.value, "every actor has stopped")
         self._followers.launcher.send(ActorStopped(identity=self._owner.identity))
         self._owner.end()

@@ -19,11 +19,15 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.states import ActorState, ClusterPhase
+from quaestor_actors.core.states import ActorState, ClusterPhase, LocationEventState
 
 RING_NAME = "cluster.events"
 
-_PREVIOUS_LOCATION_STATES = {"withheld": "offered", "ejected": "offered", "restored": "ejected"}
+_PREVIOUS_LOCATION_STATES: dict[str, str] = {
+    LocationEventState.WITHHELD: LocationEventState.OFFERED.value,
+    LocationEventState.EJECTED: LocationEventState.OFFERED.value,
+    LocationEventState.RESTORED: LocationEventState.EJECTED.value,
+}
 _RECOVERED_STATES = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
 _ENDED_STATES = frozenset(
     {ActorState.CRASHED.value, ActorState.BACKING_OFF.value, ActorState.FAILED.value, ActorState.DONE.value}

@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.peers_documents import GroupDocument, GroupMemberDocument, PeersDocument
     from quaestor_actors.util.json_types import JsonObject
 
-ROLE_FOLLOWS = PeerRole.FOLLOWS
 
 MAX_GROUP_LINES = 5
 """The maximum number of groups for which `quaestor status` prints a line."""

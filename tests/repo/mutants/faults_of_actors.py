@@ -20,9 +20,9 @@ _LINK = ("tests/unit/adapters/etcd/test_store_thread.py",)
 FAULTS_OF_ACTORS = (
     Fault(
         name="agent: nothing is written down",
-        file="actors/agent/supervisor.py",
-        old="self._processes.follow_outputs()\n            self._state_recorder.save(self._group)",
-        new="self._processes.follow_outputs()",
+        file="actors/agent/member_effects.py",
+        old="        self._recorder.save(group)\n",
+        new="",
         tests=_ACTORS,
     ),
     Fault(
@@ -34,47 +34,47 @@ FAULTS_OF_ACTORS = (
     ),
     Fault(
         name="agent: a new prober is told nothing",
-        file="actors/agent/supervisor.py",
-        old="                self._sync_health_watches()\n",
-        new="",
+        file="actors/agent/member_probes.py",
+        old="self._prober = prober\n        self.sync_watches(group)",
+        new="self._prober = prober",
         tests=_ACTORS,
     ),
     Fault(
         name="agent: announces what does not serve",
-        file="actors/agent/supervisor.py",
-        old="if member.state is MemberState.SERVING]\n        found",
-        new="if member.port is not None]\n        found",
+        file="actors/agent/registrations.py",
+        old="if member.state is MemberState.SERVING]",
+        new="if member.port is not None]",
         tests=_ACTORS,
     ),
     Fault(
         name="agent: its timer is not set again",
-        file="actors/agent/supervisor.py",
-        old="self.wake_at(DEADLINES_KEY, min((at for at in times if at is not None), default=None))",
+        file="actors/agent/decider.py",
+        old="self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), default=None))",
         new=(
-            "if DEADLINES_KEY not in self._wakeups:\n"
-            "            self.wake_at(DEADLINES_KEY, min((at for at in times if at is not None), defaul"
-            "t=None))"
+            "if WAKE_KEY not in self._owner._wake_keys:\n"
+            "            self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), defa"
+            "ult=None))"
         ),
         tests=_ACTORS,
     ),
     Fault(
         name="agent: duplicates are left alone",
-        file="actors/agent/supervisor.py",
-        old="            self._processes.end_duplicate(duplicate)\n",
-        new="            pass\n",
+        file="actors/agent/adoption.py",
+        old="        processes.end_duplicate(duplicate)\n",
+        new="        pass\n",
         tests=_ACTORS,
     ),
     Fault(
         name="root: a new agent supervisor misses a change",
-        file="daemon/root/root.py",
+        file="daemon/root/introductions.py",
         old="        self._send_missed_changes(name, address)\n",
         new="",
         tests=_ACTORS,
     ),
     Fault(
         name="root: balancers do not follow the registry",
-        file="daemon/root/root.py",
-        old="self.send(registry, FollowRegistry(follower=follower))",
+        file="daemon/root/introductions.py",
+        old="self._owner.send(registry, FollowRegistry(follower=follower))",
         new="pass",
         tests=_ACTORS,
     ),
@@ -160,8 +160,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="state file: removed members are kept",
         file="adapters/records/state_file.py",
-        old='yield from ({"gone": name} for',
-        new='yield from ({"left": name} for',
+        old='yield {"gone": name}',
+        new='yield {"left": name}',
         tests=_STATE,
     ),
     Fault(

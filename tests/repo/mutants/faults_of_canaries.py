@@ -12,8 +12,8 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: failures before a successor took over count for it",
         file="operations/views/canary.py",
-        old='_FIRST_STATES = frozenset({"starting", "serving"})',
-        new='_FIRST_STATES = frozenset({"starting", "serving", "successor starting"})',
+        old="_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})",
+        new='_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING, "successor starting"})',
         tests=_SHOWN,
     ),
     Fault(

@@ -101,7 +101,7 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     ),
     Fault(
         name="changes: nobody has restarted a member",
-        file="daemon/root/root.py",
+        file="daemon/root/operator_requests.py",
         old="CommandMembers(command=request.command, members=members, by=request.by, record=record)",
         new="CommandMembers(command=request.command, members=members, record=record)",
         tests=_OPERATING,

@@ -160,8 +160,8 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="health: a server that knows nothing of the service is well",
         file="cli/commands/health.py",
-        old="    UNKNOWN: ExitCode.NOT_HEALTHY,\n",
-        new="    UNKNOWN: ExitCode.OK,\n",
+        old="    HealthCheckStatus.UNKNOWN: ExitCode.NOT_HEALTHY,\n",
+        new="    HealthCheckStatus.UNKNOWN: ExitCode.OK,\n",
         tests=("tests/unit/cli/commands/test_health_command.py",),
     ),
     Fault(

@@ -213,14 +213,14 @@ FAULTS_OF_GUARDS = (
     ),
     Fault(
         name="files: a link at the temporary name is followed",
-        file="adapters/records/runtime_directory.py",
+        file="util/atomic_file.py",
         old="os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC",
         new="os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC",
         tests=("tests/unit/adapters/records/test_runtime_directory.py",),
     ),
     Fault(
         name="files: others may read the output of members",
-        file="adapters/output/rotation.py",
+        file="util/atomic_file.py",
         old="PRIVATE_MODE = 0o600",
         new="PRIVATE_MODE = 0o644",
         tests=("tests/unit/adapters/output/test_output_file.py", "tests/unit/adapters/output/test_rotation.py"),

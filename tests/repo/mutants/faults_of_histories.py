@@ -10,8 +10,8 @@ FAULTS_OF_HISTORIES = (
     Fault(
         name="histories: a member sends a write again after its daemon has ended",
         file="cluster/request.py",
-        old='_NON_IDEMPOTENT_REQUESTS = frozenset({"hand_over", "set"})',
-        new='_NON_IDEMPOTENT_REQUESTS = frozenset({"hand_over"})',
+        old='frozenset({"hand_over", "set"})',
+        new='frozenset({"hand_over"})',
         tests=_HISTORIES,
     ),
     Fault(

@@ -132,8 +132,8 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="carried files: a link is replaced by a file",
         file="adapters/records/configuration_files.py",
-        old="place = os.path.realpath(file)",
-        new="place = str(file)",
+        old="target = Path(os.path.realpath(file))",
+        new="target = file",
         tests=_CARRIED,
     ),
     Fault(

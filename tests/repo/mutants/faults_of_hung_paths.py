@@ -52,7 +52,7 @@ FAULTS_OF_HUNG_PATHS = (
     ),
     Fault(
         name="hung: a status does not ask the carrier",
-        file="daemon/root/root.py",
+        file="daemon/root/publisher.py",
         old="self._children.check_liveness(name)",
         new="pass",
         tests=_SILENCE,

@@ -47,7 +47,7 @@ FAULTS_OF_LAUNCHES = (
     ),
     Fault(
         name="launches: a launch needs valid files",
-        file="cli/start_configuration.py",
+        file="daemon/launcher/start_configuration.py",
         old="return StartConfiguration(reading=in_force, refusal=str(files))",
         new="raise files",
         tests=_FILES,

@@ -40,7 +40,7 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a restart by hand forgets no failures",
         file="core/member/lifecycle.py",
-        old="    if fact.is_by_operator:\n        member = replace(member, **_RESET_FAILURE_HISTORY)\n",
+        old="    if fact.is_by_operator:\n        member = _reset_failure_history(member)\n",
         new="",
         tests=("tests/unit/core/agent/test_failure_marks.py",),
     ),
@@ -109,15 +109,15 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="no deadline for a start",
         file="core/member/lifecycle.py",
-        old="        now + rules.startup_deadline_s,\n        incarnation=incarnation,",
-        new="        None,\n        incarnation=incarnation,",
+        old="MemberState.STARTING, member.reason, now, now + rules.startup_deadline_s)",
+        new="MemberState.STARTING, member.reason, now, None)",
         tests=_MEMBERS,
     ),
     Fault(
         name="no deadline for a back-off",
         file="core/member/lifecycle.py",
-        old="MemberState.BACKING_OFF, waiting, now, now + delay_s, **counts)",
-        new="MemberState.BACKING_OFF, waiting, now, None, **counts)",
+        old="MemberState.BACKING_OFF, waiting, now, now + delay_s)",
+        new="MemberState.BACKING_OFF, waiting, now, None)",
         tests=_MEMBERS,
     ),
     Fault(
@@ -167,7 +167,7 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="failures are never forgiven",
         file="core/member/lifecycle.py",
-        old="return replace(member, **_RESET_FAILURE_COUNTS) if member.failures and is_stable else member",
+        old="return _reset_failure_counts(member) if member.failures and is_stable else member",
         new="return member",
         tests=_RECYCLING,
     ),
@@ -205,16 +205,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="back-off is reset by serving at all",
         file="core/member/lifecycle.py",
-        old=(
-            "serving = _enter_state(member, MemberState.SERVING, reason, now, None, failed_starts=faile"
-            "d_starts, failed_checks=0)"
-        ),
-        new=(
-            "serving = _enter_state(\n"
-            "        member, MemberState.SERVING, reason, now, None, failed_starts=failed_starts, faile"
-            "d_checks=0, failures=0\n"
-            "    )"
-        ),
+        old="failed_starts=failed_starts, failed_checks=0)",
+        new="failed_starts=failed_starts, failed_checks=0, failures=0)",
         tests=_MEMBERS,
     ),
     Fault(
@@ -318,15 +310,15 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="state file: start times are not read",
         file="adapters/records/state_file.py",
-        old='        values["process"] = ProcessId(**values["process"])',
-        new='        values["process"] = ProcessId(pid=values["process"]["pid"], start_ticks=1)',
+        old='ProcessId(**document["process"])',
+        new='ProcessId(pid=document["process"]["pid"], start_ticks=1)',
         tests=_STATE,
     ),
     Fault(
         name="state file: held members are not read",
         file="adapters/records/state_file.py",
-        old='                held_members=frozenset(str(name) for name in document["held"]),',
-        new="                held_members=frozenset(),",
+        old='held_members=frozenset(str(name) for name in document["held"]),',
+        new="held_members=frozenset(),",
         tests=_STATE,
     ),
     Fault(

@@ -25,8 +25,8 @@ FAULTS_OF_MESSAGES = (
     Fault(
         name="messages: a late copy of a message is handled",
         file="cluster/inbox.py",
-        old='is_new = not is_known and now < envelope["until"]',
-        new="is_new = not is_known",
+        old='is_new = key not in self._answers_by_key and now < envelope["until"]',
+        new="is_new = key not in self._answers_by_key",
         tests=_ONE_MACHINE,
     ),
     Fault(

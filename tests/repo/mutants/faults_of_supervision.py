@@ -43,8 +43,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="pauses without a cap",
         file="core/restart.py",
-        old="min(self.cap_s, self.initial_s * self.factor**exponent)",
-        new="(self.initial_s * self.factor**exponent)",
+        old="max_s=self.cap_s, ",
+        new="",
         tests=_MEMBERS,
     ),
     Fault(
@@ -228,8 +228,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="back-off off by one",
         file="core/restart.py",
-        old="        exponent = min(failures - 2, 64)",
-        new="        exponent = min(failures - 1, 64)",
+        old="steps=failures - 2",
+        new="steps=failures - 1",
         tests=_MEMBERS,
     ),
     Fault(

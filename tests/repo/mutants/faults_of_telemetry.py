@@ -72,8 +72,8 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="traces: a message begins a trace of its own",
         file="peers/messages.py",
-        old='"bytes", "trace",',
-        new='"bytes",',
+        old='message["trace"] = envelope["trace"]',
+        new="pass",
         tests=_MESSAGES,
     ),
     Fault(

@@ -50,7 +50,7 @@ FAULTS_OF_THE_API = (
     ),
     Fault(
         name="api: a client gets an answer that was begun before it asked",
-        file="web/api/documents.py",
+        file="web/api/responses.py",
         old=(
             "del pending_responses[request_key]\n"
             "            with collect_remarks() as remarks:\n"
@@ -65,14 +65,14 @@ FAULTS_OF_THE_API = (
     ),
     Fault(
         name="api: clients with different questions share an answer",
-        file="web/api/documents.py",
+        file="web/api/responses.py",
         old="request_key = (api_request.selectors, api_request.token.agents, *api_request.values.items())",
         new="request_key = tuple(api_request.values.items())",
         tests=_SHARED,
     ),
     Fault(
         name="api: what a document lacks is in the log alone",
-        file="web/api/documents.py",
+        file="web/api/responses.py",
         old="return build_json_response(document, remarks=remarks)",
         new="return build_json_response(document)",
         tests=_SHARED,

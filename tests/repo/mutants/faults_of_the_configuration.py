@@ -54,8 +54,8 @@ FAULTS_OF_THE_CONFIGURATION = (
     Fault(
         name="configuration: a key is accepted and has no effect",
         file="config/agent_spec.py",
-        old="startup_deadline_s=keys.startup_wait_seconds",
-        new="startup_deadline_s=8.0",
+        old="        depends_on=depends_on,\n",
+        new="        depends_on=depends_on,\n        startup_deadline_s=8.0,\n",
         tests=("tests/unit/config/test_keys_have_effects.py",),
     ),
 )

@@ -10,29 +10,29 @@ _OPERATORS = ("tests/unit/daemon/root/test_operators.py",)
 FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="guardian: a cluster that gave up has stopped in order",
-        file="daemon/launcher/loop.py",
-        old="self._has_failed = self._has_failed or message.has_failed",
-        new="self._has_failed = self._has_failed",
+        file="daemon/launcher/stop_state.py",
+        old="self.has_failed = self.has_failed or message.has_failed",
+        new="self.has_failed = self.has_failed",
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: the second Ctrl+C is as patient as the first",
-        file="daemon/launcher/loop.py",
-        old="return StopActor(force=again)",
-        new="return StopActor()",
+        file="daemon/launcher/stop_state.py",
+        old="StopActor(force=is_repeated)",
+        new="StopActor()",
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: after a lost tree the configuration of the start holds again",
-        file="daemon/launcher/loop.py",
-        old="            spec=self._deploys.spec,\n",
-        new='            spec=self.__dict__.setdefault("first", self._deploys.spec),\n',
+        file="daemon/launcher/tree_run.py",
+        old="            spec=deploys.spec,\n",
+        new='            spec=self.__dict__.setdefault("first", deploys.spec),\n',
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: a new tree does not learn of an agent that was being removed",
-        file="daemon/launcher/loop.py",
-        old="            removed_agents=self._deploys.removed_agents,\n",
+        file="daemon/launcher/tree_run.py",
+        old="            removed_agents=deploys.removed_agents,\n",
         new="",
         tests=_GUARDIAN,
     ),
@@ -45,8 +45,8 @@ FAULTS_OF_THE_SYSTEM = (
     ),
     Fault(
         name="guardian: members talk to the service manager, too",
-        file="daemon/launcher/loop.py",
-        old="            self._environ.pop(name, None)\n            # Actors",
+        file="daemon/launcher/host_setup.py",
+        old="            self.member_environ.pop(name, None)\n            # Actors",
         new="            # Actors",
         tests=_GUARDIAN,
     ),
@@ -100,36 +100,30 @@ FAULTS_OF_THE_SYSTEM = (
     ),
     Fault(
         name="root: carries out a command with an unknown selector",
-        file="daemon/root/root.py",
-        old=(
-            "if (\n"
-            "                not members\n"
-            "                or chosen.unknown_selectors\n"
-            "                or (request.command is MemberCommand.RUN_NOW and agent.job is None)\n"
-            "            ):"
-        ),
-        new="if not members or (request.command is MemberCommand.RUN_NOW and agent.job is None):",
+        file="daemon/root/operator_requests.py",
+        old="                or chosen.unknown_selectors\n",
+        new="",
         tests=_OPERATORS,
     ),
     Fault(
         name="root: a refused configuration takes effect",
-        file="daemon/root/root.py",
+        file="daemon/root/reconfigurer.py",
         old="            if found.refusal is not None:\n                return\n",
         new="",
         tests=_OPERATORS,
     ),
     Fault(
         name="root: a command is lost while a supervisor is replaced",
-        file="daemon/root/root.py",
-        old="for command in self._pending_commands.list_commands_to_resend(name, self._view.members):",
+        file="daemon/root/introductions.py",
+        old="for command in self._commands.list_commands_to_resend(name, self._members):",
         new="for command in ():",
         tests=("tests/unit/daemon/root/test_actors_that_die.py",),
     ),
     Fault(
         name="root: scaling is lost with the tree",
-        file="daemon/root/root.py",
-        old="            self._launcher.send(\n",
-        new="            print(\n",
+        file="daemon/root/reconfigurer.py",
+        old="            self._followers.launcher.send(message)\n",
+        new="",
         tests=("tests/unit/cli/commands/test_commanding_members.py",),
     ),
     Fault(
@@ -184,8 +178,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="metrics: restarts are counted for the next member",
         file="actors/metrics/families.py",
-        old=("for slot, kind in enumerate(RESTART_KINDS, start=(_get_member_number(member) - 1) * len(RESTART_KINDS))"),
-        new="for slot, kind in enumerate(RESTART_KINDS, start=_get_member_number(member) * len(RESTART_KINDS))",
+        old="(MemberName.parse(member.member).number - 1)",
+        new="MemberName.parse(member.member).number",
         tests=("tests/unit/actors/metrics/test_metrics_families.py",),
     ),
     Fault(

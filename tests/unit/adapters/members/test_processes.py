@@ -309,7 +309,8 @@ def test__spawn__log_is_private_and_appended_to(tmp_path: Path) -> None:
 @pytest.mark.parametrize("descriptor", [0, 1, 2])
 def test__spawn__without_standard_descriptors__gives_the_member_its_own(tmp_path: Path, descriptor: int) -> None:
     log = tmp_path / "log"
-    code = f"import os\nos.close({descriptor})\n{ADOPTED.replace('print', 'str')}\nprocesses.wait_for_exit(watched, timeout_s=9)"
+    code = f"import os\nos.close({descriptor})\n{ADOPTED.replace('print', 'str')}\n"
+    code += "processes.wait_for_exit(watched, timeout_s=9)"
     script = "-c 'echo out; echo err >&2; cat'"
     subprocess.run([sys.executable, "-c", code, script, str(log)], check=True, timeout=20)
     assert log.read_text() == "out\nerr\n"
